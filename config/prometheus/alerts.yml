@@ -409,6 +409,14 @@ groups:
           summary: "{{ $labels.instance }} refuses producers, because another cluster has taken over their topics"
           description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
+      - alert: VltavaAuditLogDropsEvents
+        expr: vltava_conditions{code="audit-events-dropped"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The audit log lacks events of {{ $labels.instance }}"
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
+
       - alert: VltavaTenantRunsOut
         expr: vltava_conditions{code="tenant-fills"} > 0
         for: 2m

@@ -65,7 +65,7 @@ pub struct Event {
 }
 
 /// A changed value. Both values of a secret are [`HIDDEN`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Change {
     /// The name of the setting.
     pub name: String,

@@ -93,6 +93,8 @@ pub enum Code {
     DeadLettersWait,
     /// Producers try to write to topics that are fenced, because another cluster takes their writes.
     WritesFenced,
+    /// Events have found no room in the queue of the audit log.
+    AuditEventsDropped,
     /// The writer of a table fails, or has not caught up for long.
     TableBehind,
     /// A table lacks records of its topic, or has some that the topic has lost.
@@ -203,6 +205,7 @@ impl Code {
         Self::SchemaAwaited,
         Self::DeadLettersWait,
         Self::WritesFenced,
+        Self::AuditEventsDropped,
         Self::TableBehind,
         Self::TableDiffers,
         Self::TableUnmasked,
@@ -272,6 +275,7 @@ impl Code {
             | Self::SchemaAwaited
             | Self::DeadLettersWait
             | Self::WritesFenced
+            | Self::AuditEventsDropped
             | Self::TableBehind
             | Self::TableDiffers
             | Self::TableUnmasked

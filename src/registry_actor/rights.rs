@@ -1,9 +1,7 @@
-//! The permissions for subjects, as ACLs that Kafka's tools can set and Kafka's nodes keep.
+//! The rights of a client of the registry, by [the ACLs for subjects](vltava_security::subjects) or by a policy.
 //!
-//! The subject `S` is the topic `/subjects/S`. No topic has a slash in its name, so no ACL for a real topic or its
-//! prefix means a subject by accident. The subjects `T-key` and `T-value` also follow the ACLs of the topic `T`. A
-//! denial for either resource wins. A policy cannot tell a denial from a missing permission, so it is asked about one
-//! resource: the topic if there is one.
+//! A policy cannot tell a denial from a missing permission, so it is asked about one resource: the subject's topic if
+//! there is one.
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
@@ -12,21 +10,20 @@ use std::sync::atomic::Ordering;
 use crate::by_policy::Asker;
 use crate::effort::{CLIENT_ID, Effort, LIGHT_WEIGHT_MAX, WEIGHT_MAX};
 use crate::{Asked, Caller};
-use vltava_controller::names;
 use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::mirrors;
 use vltava_metadata::{Image, masks};
 use vltava_network::http::Job;
-use vltava_observers::audit::Event;
 use vltava_protocol::acl::{SUBJECTS, tag_resource};
 use vltava_protocol::mirrors::link::SCHEMAS;
-use vltava_protocol::text::OnOneLine;
 use vltava_registry::{Need, Rights, TopicMasks};
-use vltava_requests::api::authorize::{AUDIT, java_host_address};
+use vltava_requests::api::authorize::{AuditLine, java_host_address};
 use vltava_requests::api::context::Context;
 use vltava_requests::api::masks::strategies;
+use vltava_requests::api::permissions::AuditLevel;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;
+use vltava_security::subjects;
 use vltava_security::vocabulary::{CLUSTER_NAME, Operation, ResourceType};
 
 /// The rights of one request's sender.
@@ -82,57 +79,17 @@ impl<'a> Acls<'a> {
         Subject { principal, host: &self.host, membership: self.membership.as_ref() }
     }
 
+    /// Decides about `action`. For a subject, the permissions of its topic count too.
     fn decide(&self, authorizer: &Authorizer, action: Action<'_>) -> Rule<'_> {
+        let topic = subjects::governing_topic_in(&self.image, action);
         let Some(asker) = &self.asker else {
-            return authorizer.decide(&self.image, self.sender(), action);
+            return subjects::decide(authorizer, &self.image, self.sender(), action, topic);
         };
+        let action = Action { name: topic.unwrap_or(action.name), ..action };
         asker.known(self.call, action).unwrap_or_else(|| {
             self.is_incomplete.set(true);
             Rule::NotReady
         })
-    }
-
-    /// Decides about `operation` on a subject, from the ACLs of the subject and of its topic.
-    fn decide_subject(
-        &self,
-        authorizer: &Authorizer,
-        operation: Operation,
-        subject: &str,
-    ) -> Rule<'_> {
-        let decide_topic = |name: &str| {
-            self.decide(authorizer, Action { operation, resource_type: ResourceType::Topic, name })
-        };
-        let topic = self.governing_topic(operation, subject);
-        if let Some(topic) = topic
-            && self.asker.is_some()
-        {
-            return decide_topic(topic);
-        }
-
-        let for_subject = decide_topic(&resource(subject));
-        match topic.map(decide_topic) {
-            Some(inherited) if weight(&inherited) > weight(&for_subject) => inherited,
-            _ => for_subject,
-        }
-    }
-
-    /// Returns the topic whose ACLs also count for `operation` on `subject`: `T` for the subjects
-    /// `T-key` and `T-value`.
-    fn governing_topic<'s>(&self, operation: Operation, subject: &'s str) -> Option<&'s str> {
-        let mut topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"))?;
-
-        // The readers of a renamed mirror need its subjects in the context of its link.
-        if let Some((context, name)) = topic.strip_prefix(':').and_then(|rest| rest.split_once(':'))
-        {
-            let mirror =
-                self.image.topics.id(name).and_then(|id| mirrors::mirror_of(&self.image, id));
-            if operation == Operation::Describe
-                && mirror.is_some_and(|mirror| mirror.registry() == context)
-            {
-                topic = name;
-            }
-        }
-        if names::validate(topic).is_ok() { Some(topic) } else { None }
     }
 
     /// Records a decision in the authorizer's log and the audit log, and counts it in the metrics
@@ -148,50 +105,21 @@ impl<'a> Acls<'a> {
             policy.count(Some(*rule));
         }
 
-        let principal = self.call.caller.principal.as_str();
-        // The line has the format of Kafka's authorizer log. It is built only if its level is enabled.
-        let is_allowed = rule.is_allowed();
-        let operation = action.operation.name();
-        let kind = action.resource_type.spelled();
-        let shown = OnOneLine(principal);
-        let host = &self.host;
-        let name = OnOneLine(action.name);
-        let line = |verdict: &str| {
-            // The group or the role through which the rule applies to the user, if there is one.
-            let through = self
-                .sender()
-                .through(rule)
-                .map(|principal| format!(" through {}", OnOneLine(&principal)))
-                .unwrap_or_default();
-            format!(
-                "Principal = {shown} is {verdict} operation = {operation} from host = {host} on resource = \
-                 {kind}:LITERAL:{name} for request = SchemaRegistry with resourceRefCount = 1 based on rule {rule}{through}"
-            )
+        let topic = subjects::governing_topic_in(&self.image, action);
+        let needs = topic.map(|topic| {
+            format!("{} on Topic:{topic}, or on the subject", action.operation.name())
+        });
+        let line = AuditLine {
+            subject: self.sender(),
+            listener: "registry",
+            client_id: "",
+            request: "SchemaRegistry",
+            action,
+            references: 1,
+            rule,
+            needs: needs.as_deref(),
         };
-        if is_allowed {
-            tracing::debug!(target: AUDIT, "{}", line("Allowed"))
-        } else {
-            tracing::info!(target: AUDIT, "{}", line("Denied"))
-        }
-
-        let audit = self.context.audit.as_ref();
-        let Some(audit) = audit.filter(|audit| audit.wants(is_allowed, action.name)) else {
-            return;
-        };
-        let event = Event {
-            timestamp: self.context.clock.now(),
-            node: self.context.node_id,
-            event: "authorization",
-            result: Event::result(is_allowed),
-            principal: principal.to_owned(),
-            host: self.host.clone(),
-            listener: "registry".to_owned(),
-            request: "SchemaRegistry".to_owned(),
-            operation,
-            resource: format!("{kind}:{}", action.name),
-            ..Event::default()
-        };
-        audit.record(event.decided_by(self.sender(), rule));
+        line.report(self.context, AuditLevel::Decisive);
     }
 }
 
@@ -226,17 +154,6 @@ fn resource(subject: &str) -> String {
     format!("{SUBJECTS}{subject}")
 }
 
-/// The precedence of a rule: of two rules, the higher decides. A resource without ACLs must not grant access to one
-/// that has some.
-fn weight(rule: &Rule<'_>) -> u8 {
-    match rule {
-        Rule::DefaultAllow => 0,
-        Rule::DefaultDeny | Rule::NotReady => 1,
-        _ if rule.is_allowed() => 2,
-        _ => 3,
-    }
-}
-
 impl Rights for Acls<'_> {
     /// Whether the sender may do what `need` says to `subject`, or to the whole registry if that is
     /// `None`. Decides by the ACLs or the policy, and records the decision.
@@ -255,27 +172,25 @@ impl Rights for Acls<'_> {
             return rule.is_allowed();
         };
 
-        // Otherwise the operation is checked on the topic resource `/subjects/S`, as the header
-        // says.
         let operation = match need {
             Need::Read => Operation::Describe,
             Need::Write => Operation::Write,
             Need::Delete => Operation::Delete,
             Need::Configure => Operation::AlterConfigs,
         };
-        let rule = self.decide_subject(authorizer, operation, subject);
-        self.record(
-            Action { operation, resource_type: ResourceType::Topic, name: &resource(subject) },
-            &rule,
-        );
+        let name = &resource(subject);
+        let action = Action { operation, resource_type: ResourceType::Topic, name };
+        let rule = self.decide(authorizer, action);
+        self.record(action, &rule);
         rule.is_allowed()
     }
 
     fn sees(&self, subject: &str) -> bool {
-        let authorizer = self.context.authorizer.as_ref();
-        authorizer.is_none_or(|authorizer| {
-            self.decide_subject(authorizer, Operation::Describe, subject).is_allowed()
-        })
+        let Some(authorizer) = &self.context.authorizer else { return true };
+        let name = &resource(subject);
+        let resource_type = ResourceType::Topic;
+        let action = Action { operation: Operation::Describe, resource_type, name };
+        self.decide(authorizer, action).is_allowed()
     }
 
     fn may_unmask(&self, subject: &str) -> bool {

@@ -3,6 +3,7 @@
 //! # Files
 //!
 //! * `authorizer.rs` allows or denies, by ACLs and super users.
+//! * `subjects.rs`: the permissions for the subjects of the schema registry.
 //! * `trusted.rs`: the topics that a permission for all topics does not let anybody change.
 //! * `exposure.rs`: whether the copy of a topic admits more users than its original.
 //! * `groups.rs`: the groups and roles of a login.
@@ -26,6 +27,7 @@ pub mod listener;
 pub mod opa;
 pub mod outbound;
 pub mod presets;
+pub mod subjects;
 mod tokens;
 pub mod trusted;
 pub mod users;

@@ -124,7 +124,11 @@ fn check_topic(name: &str, is_prefix: bool) -> Result<(), String> {
     if is_reserved(SUBJECTS) || is_reserved(TAGS) {
         return Ok(());
     }
+    check_topic_name(name, is_prefix)
+}
 
+/// Checks that a real topic can have this name, or this prefix.
+pub(crate) fn check_topic_name(name: &str, is_prefix: bool) -> Result<(), String> {
     let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     if let Some(letter) = name.chars().find(|letter| !is_legal(*letter)) {
         return Err(format!("no topic can have the '{letter}' of '{name}' in its name"));

@@ -32,7 +32,7 @@ use machine::ledger::{Change, Ledger};
 use vltava_metrics::{Family, Sample};
 use vltava_protocol::events::Kind;
 use vltava_protocol::problems::{Code, Problem, Severity};
-use vltava_requests::api::problems;
+use vltava_requests::api::{problems, refusals};
 use vltava_runtime::supervision::{Child, Handle, Task};
 
 /// The interval between two checks of the disks. The ledger is updated after each of them.
@@ -71,6 +71,7 @@ async fn run(parts: Arc<NodeParts>) {
         walk::watch(&parts),
         // `walk` sees the dead letters that wait only in share partitions that were opened.
         parts.context.share_partitions.resume_dead_letters(),
+        refusals::report_counts(&parts.context),
         tenants::watch(&parts),
         threads::watch(&parts)
     );

@@ -1,6 +1,7 @@
 //! Writes the events of the audit log to its topic, as a client of the cluster. Creates the topic if it is missing.
 //!
-//! Events that cannot be written wait, as long as there is room. A node that stops loses at most the last second.
+//! Events that cannot be written wait, as long as there is room. A node that stops loses the events of the last second,
+//! and the counts of repeated refusals that it has not reported yet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,7 +75,7 @@ impl AuditWriter {
     }
 
     fn report(&mut self, written: Result<(), ClientError>) {
-        let dropped = self.spec.audit.dropped();
+        let dropped = self.spec.audit.queue.lock().dropped;
         self.watch.detail(format!("{dropped} events dropped"));
         match written {
             Ok(()) => self.is_failing = false,
@@ -103,15 +104,15 @@ async fn write(
     mut cluster: Option<Cluster>,
 ) -> (Option<Cluster>, Result<(), ClientError>) {
     loop {
-        let events = spec.audit.next_batch(BATCH_MAX);
+        let events = spec.audit.queue.lock().next_batch(BATCH_MAX);
         let Some(last_timestamp) = events.last().map(|event| event.timestamp) else {
             return (cluster, Ok(()));
         };
         let connected = cluster.get_or_insert_with(|| connect(&spec));
         if let Err(error) = produce(connected, &spec, &events, last_timestamp).await {
-            spec.audit.put_back(events);
             return (cluster, Err(error));
         }
+        spec.audit.queue.lock().remove_written(events.len());
     }
 }
 
@@ -135,7 +136,7 @@ fn connect(spec: &AuditSpec) -> Cluster {
 async fn produce(
     cluster: &mut Cluster,
     spec: &AuditSpec,
-    events: &[Event],
+    events: &[Arc<Event>],
     timestamp_max: Millis,
 ) -> Result<(), ClientError> {
     let topic: &str = &spec.audit.topic;
@@ -151,8 +152,8 @@ async fn produce(
 
     let mut batch = BatchBuilder::new();
     for event in events {
-        let text =
-            serde_json::to_vec(event).map_err(|error| ClientError::Protocol(error.to_string()))?;
+        let text = serde_json::to_vec(event.as_ref())
+            .map_err(|error| ClientError::Protocol(error.to_string()))?;
         batch.append(event.timestamp.min(timestamp_max), None, Some(&text));
     }
 

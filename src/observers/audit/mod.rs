@@ -1,42 +1,60 @@
 //! The audit log: refused requests and logins, allowed ones, or changes, as records of a topic.
 //!
-//! [`Audit`] takes events from request handlers and never blocks them. Its queue is bounded, and dropped events are
-//! counted. [`actor`] writes them to the topic, through the inter-broker listener and with the node's own login. The
-//! topic is an ordinary one, so ACLs decide who may read it.
+//! [`Audit`] takes events from request handlers and never blocks them. Repeated refusals come as counts ([`folding`]).
+//! The queue is bounded, and dropped events raise a condition. [`actor`] writes the events to the topic, through the
+//! inter-broker listener and with the node's own login. The topic is an ordinary one, so ACLs decide who may read it.
 
 pub mod actor;
-
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+pub mod folding;
+mod queue;
 
 use parking_lot::Mutex;
 use serde::Serialize;
 
+use queue::Queue;
 use vltava_config::Config;
+use vltava_protocol::clock::Clock;
 use vltava_protocol::events::{self, Change};
+use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::types::Millis;
 use vltava_security::authorizer::{Rule, Subject};
 use vltava_security::vocabulary::CLUSTER_NAME;
 
-/// The most events in the queue. Further events are dropped.
-const WAITING_MAX: usize = 10_000;
 /// The size limit for each text field of an audit event, in bytes. Clients control most of these fields.
 const TEXT_BYTES_MAX: usize = 1_024;
-/// The most bytes of audit events in one batch. By default a topic accepts a batch of 1,048,588 bytes.
-const TAKEN_BYTES_MAX: usize = 1_000_000;
+/// For how long a dropped event raises the condition.
+const DROP_REPORTED_MS: Millis = 15 * 60_000;
+
+/// What an event is about.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// A request.
+    #[default]
+    Authorization,
+    /// A login.
+    Authentication,
+    /// A failed handshake of TLS. It is only for the node's log.
+    Handshake,
+    /// A change that a user has made.
+    Change,
+}
 
 /// An authentication or authorization decision about a peer.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Event {
     /// The time of the event, in ms since 1970.
     pub timestamp: Millis,
     /// The node that has decided.
     pub node: i32,
-    /// `authorization`, `authentication` or `change`.
-    pub event: &'static str,
+    /// What the event is about.
+    pub event: Kind,
     /// `allowed` or `denied`.
     pub result: &'static str,
+    /// For how many refusals the event stands, if they were folded. The time is that of the last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
     /// The peer, such as `User:alice`; empty if a login has failed.
     pub principal: String,
     /// The peer's address.
@@ -51,6 +69,9 @@ pub struct Event {
     /// The operation that the request needs.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub operation: &'static str,
+    /// The permission that would have helped, where `operation` and `resource` do not say it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub needs: String,
     /// The kind and the name of the resource, such as `Topic:orders`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub resource: String,
@@ -63,7 +84,7 @@ pub struct Event {
     /// The group or role whose ACL has decided.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub through: String,
-    /// The ACL of that group or role.
+    /// The ACL of that group or role, or the ACL that denies the request.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rule: String,
     /// The id of a change in the cluster's history.
@@ -84,14 +105,31 @@ impl Event {
     }
 
     /// Adds the reason for the decision: the ACL and its group or role if such an ACL has decided,
-    /// or the rule alone if Open Policy Agent has.
+    /// or the rule alone if it is an ACL that denies, or Open Policy Agent.
     pub fn decided_by(self, who: Subject<'_>, rule: &Rule<'_>) -> Self {
+        let is_named = match rule {
+            Rule::Acl(_) => !rule.is_allowed(),
+            _ => matches!(rule, Rule::Policy(_) | Rule::AllowOnError),
+        };
         match who.through(rule) {
             Some(through) => Self { through, rule: rule.to_string(), ..self },
-            None if matches!(rule, Rule::Policy(_) | Rule::AllowOnError) => {
-                Self { rule: rule.to_string(), ..self }
-            }
+            None if is_named => Self { rule: rule.to_string(), ..self },
             None => self,
+        }
+    }
+
+    /// Shortens the texts that clients control.
+    fn shorten_texts(&mut self) {
+        for text in [
+            &mut self.principal,
+            &mut self.client_id,
+            &mut self.resource,
+            &mut self.reason,
+            &mut self.groups,
+            &mut self.through,
+            &mut self.rule,
+        ] {
+            shorten(text);
         }
     }
 
@@ -100,6 +138,7 @@ impl Event {
         let texts = [
             &self.principal,
             &self.client_id,
+            &self.needs,
             &self.resource,
             &self.reason,
             &self.groups,
@@ -123,13 +162,13 @@ pub struct Audit {
     has_allowed: bool,
     /// Whether the changes that users make are recorded.
     pub has_changes: bool,
-    waiting: Mutex<VecDeque<Event>>,
-    dropped: AtomicU64,
+    queue: Mutex<Queue>,
+    clock: Clock,
 }
 
 impl Audit {
     /// Creates the queue. Returns `None` if `audit.log.topic` is unset, or the node is no broker.
-    pub fn from_config(config: &Config) -> Option<Self> {
+    pub fn from_config(config: &Config, clock: &Clock) -> Option<Self> {
         let topic = config.audit_log_topic();
         if topic.is_empty() || !config.is_broker() {
             return None;
@@ -139,8 +178,8 @@ impl Audit {
             has_denied: config.audit_log_events() != "changes",
             has_allowed: config.audit_log_events().starts_with("all"),
             has_changes: config.audit_log_events().ends_with("changes"),
-            waiting: Mutex::default(),
-            dropped: AtomicU64::new(0),
+            queue: Mutex::default(),
+            clock: clock.clone(),
         })
     }
 
@@ -161,7 +200,7 @@ impl Audit {
             self.record(Event {
                 timestamp: event.time,
                 node: event.node,
-                event: "change",
+                event: Kind::Change,
                 result: Event::result(true),
                 principal: event.user.clone(),
                 resource,
@@ -173,59 +212,24 @@ impl Audit {
         }
     }
 
-    /// Shortens the event's texts and queues it. Counts it as dropped if the queue is full.
+    /// Shortens the event's texts and queues it. Counts it as dropped if its user has no room.
     pub fn record(&self, mut event: Event) {
-        for text in [
-            &mut event.principal,
-            &mut event.client_id,
-            &mut event.resource,
-            &mut event.reason,
-            &mut event.groups,
-            &mut event.through,
-            &mut event.rule,
-        ] {
-            shorten(text);
-        }
-
-        let mut waiting = self.waiting.lock();
-        if waiting.len() < WAITING_MAX {
-            waiting.push_back(event);
-        } else {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
-        }
+        event.shorten_texts();
+        let now = self.clock.monotonic();
+        self.queue.lock().push(event, now);
     }
 
-    /// How many events were dropped.
-    pub fn dropped(&self) -> u64 {
-        self.dropped.load(Ordering::Relaxed)
-    }
-
-    /// Takes up to `max` of the oldest events, but only as many as fit into one batch. The topic
-    /// would refuse a larger batch at every attempt.
-    fn next_batch(&self, max: usize) -> Vec<Event> {
-        let mut waiting = self.waiting.lock();
-        let mut bytes = 0;
-        let mut count = 0;
-        for event in waiting.iter().take(max) {
-            bytes += event.json_bytes_max();
-            if bytes > TAKEN_BYTES_MAX {
-                break;
-            }
-            count += 1;
+    /// The problem that events have been dropped lately, if they have.
+    pub fn problem(&self) -> Option<Problem> {
+        let queue = self.queue.lock();
+        if self.clock.monotonic() - queue.last_dropped_at? > DROP_REPORTED_MS {
+            return None;
         }
-        waiting.drain(..count).collect()
-    }
-
-    /// Puts events back that could not be written, in front of the others.
-    fn put_back(&self, events: Vec<Event>) {
-        let mut waiting = self.waiting.lock();
-        for event in events.into_iter().rev() {
-            if waiting.len() < WAITING_MAX {
-                waiting.push_front(event);
-            } else {
-                self.dropped.fetch_add(1, Ordering::Relaxed);
-            }
-        }
+        Some(Code::AuditEventsDropped.problem(format!(
+            "the audit log has dropped events: {} since this node's start. Check that the topic {} \
+             takes writes, or record less with audit.log.events",
+            queue.dropped, self.topic
+        )))
     }
 }
 
@@ -245,40 +249,35 @@ mod tests {
 
     fn audit(events: &str) -> Audit {
         let settings = [("audit.log.topic", "audit"), ("audit.log.events", events)];
-        Audit::from_config(&Config::combined(settings)).expect("it is on")
+        Audit::from_config(&Config::combined(settings), &Clock::manual(0)).expect("it is on")
     }
 
     #[test]
-    fn a_flood_costs_bounded_memory_and_is_counted() {
+    fn long_texts_cost_bounded_memory() {
         let audit = audit("denied");
-        for _ in 0..WAITING_MAX + 5 {
-            audit.record(Event { resource: "ö".repeat(5_000), ..Event::default() });
-        }
-        assert_eq!(audit.dropped(), 5);
-        let taken = audit.next_batch(10);
-        assert!(taken.iter().all(|event| event.resource.capacity() <= TEXT_BYTES_MAX));
-        audit.put_back(taken);
-        assert_eq!(audit.waiting.lock().len(), WAITING_MAX);
+        audit.record(Event { resource: "ö".repeat(5_000), ..Event::default() });
+        assert!(audit.queue.lock().next_batch(1)[0].resource.capacity() <= TEXT_BYTES_MAX);
     }
 
     #[test]
-    fn a_batch_of_the_longest_events_fits_the_topic() {
-        let audit = audit("denied");
-        let text = "\u{1}".repeat(TEXT_BYTES_MAX);
-        for _ in 0..500 {
-            let client_id = text.clone();
-            let resource = text.clone();
-            audit.record(Event { client_id, resource, ..Event::default() });
+    fn a_dropped_event_is_a_problem_for_a_while() {
+        let audit = audit("all");
+        for _ in 0..10_000 {
+            audit.record(Event::default());
         }
-        let taken = audit.next_batch(500);
-        let json = serde_json::to_vec(&taken).expect("events are texts and numbers");
-        assert!(!taken.is_empty() && json.len() <= TAKEN_BYTES_MAX, "{}", json.len());
+        assert_eq!(audit.problem(), None);
+
+        audit.record(Event::default());
+        audit.clock.advance(DROP_REPORTED_MS);
+        assert!(audit.problem().expect("one is dropped").text.contains(": 1 since"));
+        audit.clock.advance(1);
+        assert_eq!(audit.problem(), None);
     }
 
     #[test]
     fn allowed_requests_are_recorded_if_configured() {
         assert!(audit("denied").wants(false, "t") && !audit("denied").wants(true, "t"));
         assert!(audit("all").wants(true, "t") && !audit("all").wants(true, "audit"));
-        assert!(Audit::from_config(&Config::combined([])).is_none());
+        assert!(Audit::from_config(&Config::combined([]), &Clock::default()).is_none());
     }
 }

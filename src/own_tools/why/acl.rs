@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use vltava_config::OPA_AUTHORIZER;
 use vltava_metadata::Image;
 use vltava_operations::why::{Answer, Cause};
-use vltava_protocol::acl::{Acl, TAGS, tag_resource};
+use vltava_protocol::acl::{Acl, SUBJECTS, TAGS, tag_resource};
 use vltava_protocol::advice::Command;
 use vltava_protocol::principal::{GROUP, Groups, Principal, is_group_or_role};
 use vltava_protocol::types::Uuid;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;
 use vltava_security::opa::{self, Question, Sender};
+use vltava_security::subjects;
 use vltava_security::trusted::TrustedTopics;
 use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
@@ -28,6 +29,8 @@ pub(crate) struct Facts {
     pub(crate) operation: Operation,
     pub(crate) resource_type: ResourceType,
     pub(crate) name: String,
+    /// The topic whose ACLs also count, if the resource is a subject of the schema registry.
+    pub(crate) governing_topic: Option<String>,
     /// The brokers' `authorizer.class.name`; empty without an authorizer.
     pub(crate) authorizer: String,
     /// `super.users`.
@@ -45,12 +48,16 @@ pub(crate) struct Facts {
     pub(crate) trusted: TrustedTopics,
 }
 
-/// Reads a resource: `topic:orders`, `group:g`, `transactional-id:x`, `cluster`, `tag:PII/orders`.
+/// Reads a resource: `topic:orders`, `group:g`, `transactional-id:x`, `cluster`, `tag:PII/orders`,
+/// `subject:orders-value`.
 pub(crate) fn resource(text: &str) -> Option<(ResourceType, String)> {
     let (kind, name) = text.split_once(':').unwrap_or((text, ""));
     if kind.eq_ignore_ascii_case("tag") {
         let (tag, topic) = name.split_once('/')?;
         return Some((ResourceType::Topic, tag_resource(tag, topic)));
+    }
+    if kind.eq_ignore_ascii_case("subject") && !name.is_empty() {
+        return Some((ResourceType::Topic, format!("{SUBJECTS}{name}")));
     }
     let kind = ResourceType::from_name(&kind.replace('-', "_"))?;
     match (kind, name) {
@@ -91,12 +98,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     let login = Principal::parse(who).in_groups(facts.groups.clone());
     let membership = authorizer.membership(&image, &login, &facts.host);
     let subject = Subject { principal: who, host: &facts.host, membership: membership.as_ref() };
-    let action = Action {
-        operation: facts.operation,
-        resource_type: facts.resource_type,
-        name: &facts.name,
-    };
-    let rule = authorizer.decide(&image, subject, action);
+    let rule = decide(facts, &authorizer, &image, subject);
 
     // Name the group or role to which the deciding ACL applies, and the groups that would reverse the
     // answer.
@@ -104,7 +106,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         .through(&rule)
         .map(|principal| format!(", through {principal}"))
         .unwrap_or_default();
-    let deciding_groups = other_groups(facts, &authorizer, &image, action, rule.is_allowed());
+    let deciding_groups = other_groups(facts, &authorizer, &image, rule.is_allowed());
     let conjunction = if rule.is_allowed() { "unless" } else { "but may if" };
     let condition = if deciding_groups.is_empty() {
         String::new()
@@ -132,6 +134,28 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     }
 }
 
+/// The rule that decides the question, as on a broker or in the schema registry.
+fn decide<'a>(
+    facts: &Facts,
+    authorizer: &Authorizer,
+    image: &'a Image,
+    who: Subject<'a>,
+) -> Rule<'a> {
+    let Facts { operation, resource_type, .. } = *facts;
+
+    // Create on the cluster allows the creation of any topic, whatever that topic's ACLs say.
+    if (operation, resource_type) == (Operation::Create, ResourceType::Topic) {
+        let action = Action { operation, resource_type: ResourceType::Cluster, name: CLUSTER_NAME };
+        let rule = authorizer.decide(image, who, action);
+        if rule.is_allowed() {
+            return rule;
+        }
+    }
+
+    let action = Action { operation, resource_type, name: &facts.name };
+    subjects::decide(authorizer, image, who, action, facts.governing_topic.as_deref())
+}
+
 /// The answer if Open Policy Agent decides: it shows the input to post there. The tool does not send
 /// that itself, because the server's address is often valid only on a node.
 fn by_policy(facts: &Facts, action: &str) -> Answer {
@@ -140,10 +164,10 @@ fn by_policy(facts: &Facts, action: &str) -> Answer {
         Sender { has_groups: facts.has_groups, ..Sender::over_http(&login, &facts.host, "") };
     let operation = facts.operation;
     let resource_type = facts.resource_type;
-    let input = opa::input(
-        &sender,
-        &Question::from_action(Action { operation, resource_type, name: &facts.name }),
-    );
+    // The registry asks the policy about a subject's topic, if there is one.
+    let name = facts.governing_topic.as_ref().unwrap_or(&facts.name);
+    let input =
+        opa::input(&sender, &Question::from_action(Action { operation, resource_type, name }));
     let cause = Cause::new(
         "Open Policy Agent decides about all but super.users, and ACLs have no effect",
     )
@@ -160,7 +184,6 @@ fn other_groups(
     facts: &Facts,
     authorizer: &Authorizer,
     image: &Image,
-    action: Action<'_>,
     is_allowed: bool,
 ) -> Vec<String> {
     const SHOWN_MAX: usize = 10;
@@ -176,7 +199,7 @@ fn other_groups(
         let login = Principal::parse(principal).in_groups(Groups::new([*name]).unwrap_or_default());
         let membership = authorizer.membership(image, &login, host);
         let subject = Subject { principal, host, membership: membership.as_ref() };
-        authorizer.decide(image, subject, action).is_allowed() != is_allowed
+        decide(facts, authorizer, image, subject).is_allowed() != is_allowed
     };
     groups
         .into_iter()
@@ -189,8 +212,12 @@ fn other_groups(
 /// The cause when no ACL allows the action, with the ACLs that almost do.
 fn lacking(facts: &Facts, membership: Option<&Membership>) -> Cause {
     let mut cause = Cause::new("no ACL allows it");
+    if let Some(topic) = &facts.governing_topic {
+        cause = cause.seen(format!("the ACLs of the topic {topic} count for this subject too"));
+    }
     for acl in &facts.acls {
-        if let Some(why) = near_miss(facts, acl, membership) {
+        let mut names = facts.governing_topic.iter().chain([&facts.name]);
+        if let Some(why) = names.find_map(|name| near_miss(facts, name, acl, membership)) {
             cause = cause.seen(format!("{}: {why}", in_words(acl)));
         }
     }
@@ -214,9 +241,14 @@ fn lacking(facts: &Facts, membership: Option<&Membership>) -> Cause {
     }
 }
 
-/// Returns the reason why an allowing ACL that nearly matches the question does not apply, or `None` if
-/// it is unrelated. `membership` has the principal's groups and roles.
-fn near_miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Option<&'static str> {
+/// Returns the reason why an allowing ACL that nearly matches the resource `name` does not apply, or
+/// `None` if it is unrelated. `membership` has the principal's groups and roles.
+fn near_miss(
+    facts: &Facts,
+    name: &str,
+    acl: &Acl,
+    membership: Option<&Membership>,
+) -> Option<&'static str> {
     let is_permission = acl.permission_type == PermissionType::Allow.code();
     if !is_permission || acl.resource_type != facts.resource_type.code() {
         return None;
@@ -224,26 +256,26 @@ fn near_miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Optio
 
     let is_literal = acl.pattern_type == PatternType::Literal.code();
     let matches_resource = if is_literal {
-        acl.resource_name == facts.name || acl.resource_name == WILDCARD
+        acl.resource_name == name || acl.resource_name == WILDCARD
     } else {
-        facts.name.starts_with(&acl.resource_name)
+        name.starts_with(&acl.resource_name)
     };
     let matches_principal = acl.principal == facts.principal
         || acl.principal == WILDCARD_PRINCIPAL
         || membership.is_some_and(|membership| membership.has(&acl.principal));
     // People write `orders*` and expect a prefix.
     let prefix = if is_literal { acl.resource_name.strip_suffix('*') } else { None };
-    let needs_name = facts.trusted.is_changed(facts.operation, facts.resource_type, &facts.name);
+    let needs_name = facts.trusted.is_changed(facts.operation, facts.resource_type, name);
 
     match (matches_resource, matches_principal) {
-        (false, true) if prefix.is_some_and(|prefix| facts.name.starts_with(prefix)) => Some(
+        (false, true) if prefix.is_some_and(|prefix| name.starts_with(prefix)) => Some(
             "its pattern is a literal name; for a prefix it needs --resource-pattern-type prefixed",
         ),
         // The permission to see masked fields is an ACL for a topic name of the form `/tags/TAG/TOPIC`.
-        (true, true) if facts.name.starts_with(TAGS) && !acl.is_about_masked_fields() => {
+        (true, true) if name.starts_with(TAGS) && !acl.is_about_masked_fields() => {
             Some("only a name or a prefix that begins with /tags/ shows masked fields")
         }
-        (true, true) if needs_name && acl.resource_name != facts.name => {
+        (true, true) if needs_name && acl.resource_name != name => {
             Some("the cluster relies on this topic, so only an ACL with its name allows changes")
         }
         (true, false) if acl.principal.eq_ignore_ascii_case(&facts.principal) => {
@@ -312,6 +344,7 @@ mod tests {
             operation: Operation::Read,
             resource_type: ResourceType::Topic,
             name: "orders".to_owned(),
+            governing_topic: None,
             authorizer: "org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned(),
             super_users: vec!["User:admin".to_owned()],
             allows_everyone: false,
@@ -367,6 +400,18 @@ mod tests {
     }
 
     #[test]
+    fn create_on_the_cluster_allows_it_for_any_topic() {
+        let on_cluster = Acl {
+            resource_type: ResourceType::Cluster.code(),
+            operation: Operation::Create.code(),
+            ..acl(PermissionType::Allow, "User:ann", PatternType::Literal, CLUSTER_NAME)
+        };
+        let answer = |acls| explain(&Facts { operation: Operation::Create, ..asked(acls) }).state;
+        assert!(answer(vec![on_cluster]).starts_with("User:ann may Create on Topic orders: ALLOW"));
+        assert_eq!(answer(vec![]), "User:ann may not Create on Topic orders");
+    }
+
+    #[test]
     fn resources_are_parsed() {
         assert_eq!(resource("topic:a:b"), Some((ResourceType::Topic, "a:b".to_owned())));
         assert_eq!(
@@ -374,7 +419,7 @@ mod tests {
             Some(ResourceType::TransactionalId)
         );
         assert_eq!(resource("cluster"), Some((ResourceType::Cluster, CLUSTER_NAME.to_owned())));
-        for wrong in ["topic", "topic:", "any:x", "orders"] {
+        for wrong in ["topic", "topic:", "subject:", "any:x", "orders"] {
             assert_eq!(resource(wrong), None, "{wrong}");
         }
     }

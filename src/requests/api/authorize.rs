@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::context::Call;
+use super::context::{Call, Context};
 use super::decision::Decision;
 use super::permissions::{AuditLevel, Permission};
+use super::refusals;
 use vltava_metadata::Image;
-use vltava_observers::audit::Event;
+use vltava_observers::audit::{Event, Kind};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::Millis;
@@ -18,7 +19,7 @@ pub use vltava_security::cidr::java_host_address;
 use vltava_security::vocabulary::{CLUSTER_NAME, Operation, ResourceType, bits};
 
 /// The log target of decisions, named like Kafka's logger: denials at info, grants at debug, probes at trace.
-pub const AUDIT: &str = "kafka.authorizer.logger";
+pub(super) const AUDIT: &str = "kafka.authorizer.logger";
 
 /// How long a waiting request relies on a decision of a policy, whose changes a node is not told of.
 const POLICY_DECISION_MS: Millis = 5_000;
@@ -111,7 +112,7 @@ impl Call {
         };
         Decision::Known(self.with_subject(authorizer, |image, subject| {
             let rule = authorizer.decide(image, subject, action);
-            self.audit(&AuditLine { subject, permission, action, references, rule: &rule });
+            self.audit(permission, subject, action, references, &rule);
             rule.is_allowed()
         }))
     }
@@ -201,14 +202,16 @@ impl Call {
         if self.may_with_references(&probe, UNMATCHED_NAME, 0).await {
             return true;
         }
-        self.with_subject(authorizer, |image, subject| {
+        let is_allowed = self.with_subject(authorizer, |image, subject| {
             authorizer.decide_by_resource_type(
                 image,
                 subject,
                 permission.operation,
                 permission.resource_type,
             )
-        })
+        });
+        // Kafka logs nothing here, although the client gets an error that names no resource.
+        is_allowed || self.audited(permission, "", 0, &Rule::DefaultDeny)
     }
 
     /// The operations that the caller may do on a resource, as bits (KIP-430).
@@ -250,61 +253,101 @@ impl Call {
             resource_type: permission.resource_type,
             name,
         };
-        self.audit(&AuditLine { subject, permission, action, references, rule });
+        self.audit(permission, subject, action, references, rule);
         rule.is_allowed()
     }
 
-    /// Records an authorization decision in the audit topic, unless it is a denied probe, a routine
-    /// request between nodes, or left out by the audit's settings.
-    ///
-    /// A probe is a check that only finds out what the caller may do: its denial fails no request.
-    fn record_in_audit_topic(&self, line: &AuditLine<'_>) {
-        let Some(audit) = &self.context.audit else { return };
-        let permission = line.permission;
-        let action = line.action;
-        let is_allowed = line.rule.is_allowed();
-        let is_denied_probe = !is_allowed && permission.audit == AuditLevel::Probe;
-        // Allowed requests between nodes are routine, and very frequent.
-        let is_routine = is_allowed && permission.operation == Operation::ClusterAction;
-        if is_denied_probe || is_routine || !audit.wants(is_allowed, action.name) {
-            return;
-        }
-
-        let event = Event {
-            timestamp: self.context.clock.now(),
-            node: self.context.node_id,
-            event: "authorization",
-            result: Event::result(is_allowed),
-            principal: self.session.principal().as_str().to_owned(),
-            host: self.session.host.clone(),
-            listener: self.session.listener.to_string(),
-            client_id: self.client_id.as_deref().unwrap_or_default().to_owned(),
-            request: format!("{:?}", permission.api),
-            operation: action.operation.name(),
-            resource: format!("{}:{}", action.resource_type.spelled(), action.name),
-            ..Event::default()
-        };
-        audit.record(event.decided_by(line.subject, line.rule));
-    }
-
     /// Writes a decision to the audit topic and to the authorizer's log.
-    fn audit(&self, line: &AuditLine<'_>) {
-        self.record_in_audit_topic(line);
-        match (line.rule.is_allowed(), line.permission.audit) {
-            (true, _) => tracing::debug!(target: AUDIT, "{line}"),
-            (false, AuditLevel::Decisive) => tracing::info!(target: AUDIT, "{line}"),
-            (false, AuditLevel::Probe) => tracing::trace!(target: AUDIT, "{line}"),
-        }
+    fn audit(
+        &self,
+        permission: &Permission,
+        subject: Subject<'_>,
+        action: Action<'_>,
+        references: usize,
+        rule: &Rule<'_>,
+    ) {
+        let line = AuditLine {
+            subject,
+            listener: &self.session.listener,
+            client_id: self.client_id.as_deref().unwrap_or_default(),
+            request: permission.api.name(),
+            action,
+            references,
+            rule,
+            needs: if rule.is_allowed() { None } else { permission.needs() },
+        };
+        line.report(&self.context, permission.audit);
     }
 }
 
-/// One line of the authorizer's log, in Kafka's format.
-struct AuditLine<'a> {
-    subject: Subject<'a>,
-    permission: &'a Permission,
-    action: Action<'a>,
-    references: usize,
-    rule: &'a Rule<'a>,
+/// An authorization decision. It is displayed as a line of the authorizer's log, in Kafka's format.
+pub struct AuditLine<'a> {
+    /// Who has sent the request.
+    pub subject: Subject<'a>,
+    /// The listener at which it has arrived.
+    pub listener: &'a str,
+    /// Its client id.
+    pub client_id: &'a str,
+    /// The name of its API.
+    pub request: &'a str,
+    /// What was checked.
+    pub action: Action<'a>,
+    /// How often the request names the resource.
+    pub references: usize,
+    /// The rule that has decided.
+    pub rule: &'a Rule<'a>,
+    /// The permission that a refused client should be given, if `action` does not say it.
+    pub needs: Option<&'a str>,
+}
+
+impl AuditLine<'_> {
+    /// Writes the decision to the authorizer's log and to the audit topic.
+    pub fn report(&self, context: &Context, level: AuditLevel) {
+        if self.rule.is_allowed() {
+            tracing::debug!(target: AUDIT, "{self}");
+            // Allowed requests between nodes are routine, and very frequent.
+            if let Some(audit) = &context.audit
+                && self.action.operation != Operation::ClusterAction
+                && audit.wants(self.rule.is_allowed(), self.action.name)
+            {
+                audit.record(self.event(context));
+            }
+            return;
+        }
+
+        // A probe only finds out what the caller may do: its denial fails no request.
+        if level == AuditLevel::Probe {
+            return tracing::trace!(target: AUDIT, "{self}");
+        }
+        let log = || tracing::info!(target: AUDIT, "{self}");
+        if refusals::report(context, self.event(context), log) == refusals::Outcome::Counted {
+            tracing::debug!(target: AUDIT, "{self}");
+        }
+    }
+
+    /// A further permission helps only where ACLs decide, and none of them denies the request.
+    fn helpful_permission(&self) -> Option<&str> {
+        if *self.rule == Rule::DefaultDeny { self.needs } else { None }
+    }
+
+    fn event(&self, context: &Context) -> Event {
+        let event = Event {
+            timestamp: context.clock.now(),
+            node: context.node_id,
+            event: Kind::Authorization,
+            result: Event::result(self.rule.is_allowed()),
+            principal: self.subject.principal.to_owned(),
+            host: self.subject.host.to_owned(),
+            listener: self.listener.to_owned(),
+            client_id: self.client_id.to_owned(),
+            request: self.request.to_owned(),
+            operation: self.action.operation.name(),
+            needs: self.helpful_permission().unwrap_or_default().to_owned(),
+            resource: format!("{}:{}", self.action.resource_type.spelled(), self.action.name),
+            ..Event::default()
+        };
+        event.decided_by(self.subject, self.rule)
+    }
 }
 
 impl std::fmt::Display for AuditLine<'_> {
@@ -314,19 +357,22 @@ impl std::fmt::Display for AuditLine<'_> {
         write!(
             f,
             "Principal = {} is {verdict} operation = {} from host = {host} on resource = {}:LITERAL:{} \
-             for request = {:?} with resourceRefCount = {} based on rule {}",
+             for request = {} with resourceRefCount = {} based on rule {}",
             OnOneLine(principal),
             self.action.operation.name(),
             self.action.resource_type.spelled(),
             OnOneLine(self.action.name),
-            self.permission.api,
+            self.request,
             self.references,
             self.rule,
         )?;
-        match self.subject.through(self.rule) {
-            Some(through) => write!(f, " through {}", OnOneLine(&through)),
-            None => Ok(()),
+        if let Some(through) = self.subject.through(self.rule) {
+            write!(f, " through {}", OnOneLine(&through))?;
         }
+        if let Some(needs) = self.helpful_permission() {
+            write!(f, "; it needs {needs}")?;
+        }
+        Ok(())
     }
 }
 
@@ -342,7 +388,10 @@ mod tests {
             let resource_type = permission.resource_type;
             AuditLine {
                 subject: Subject { principal, host: "10.0.0.1", membership: None },
-                permission,
+                listener: "",
+                client_id: "",
+                request: permission.api.name(),
+                needs: permission.needs(),
                 action: Action { operation, resource_type, name },
                 references: 1,
                 rule: &Rule::DefaultDeny,

@@ -461,6 +461,8 @@ pub struct Context {
     pub policy: Option<Arc<Policy>>,
     /// The writer of the audit topic; none if there is no audit topic.
     pub audit: Option<Arc<Audit>>,
+    /// The recent refusals, whose repetitions are only counted.
+    pub refusals: super::refusals::Refusals,
     /// This node's copy of the cluster's history.
     pub history: Arc<History>,
     /// Quotas of clients.

@@ -101,6 +101,7 @@ pub mod permissions;
 pub mod policy;
 pub mod producer_ids;
 mod quorum;
+pub mod refusals;
 pub(crate) mod refused_batches;
 mod response_memory;
 mod rope;

@@ -15,7 +15,7 @@ use vltava_security::vocabulary::{Operation, ResourceType};
 
 /// The log level of a denial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AuditLevel {
+pub enum AuditLevel {
     /// The denial decides the request: logged at info, because readers of the audit log look for it.
     Decisive,
     /// Another permission may still allow the request, or the resource is only left out of a list: logged at trace.
@@ -40,6 +40,31 @@ impl Permission {
     /// The message if the whole request is denied.
     pub(crate) fn refusal(&self) -> String {
         format!("Request {:?} needs {} permission.", self.api, self.operation.name())
+    }
+
+    /// What a client that is refused here really needs, if that is more than this permission.
+    /// Producers and consumers are first checked for Describe, which Read and Write include.
+    pub(crate) const fn needs(&self) -> Option<&'static str> {
+        use ApiKey::{
+            ConsumerGroupHeartbeat, DeleteTopics, FindCoordinator, InitProducerId, ListOffsets,
+            Metadata, OffsetFetch, OffsetForLeaderEpoch, ShareGroupHeartbeat,
+            StreamsGroupHeartbeat,
+        };
+        use Operation::{Describe, Write};
+        use ResourceType::{Group, Topic, TransactionalId};
+
+        Some(match (self.api, self.operation, self.resource_type) {
+            (Metadata | StreamsGroupHeartbeat, Describe, Topic) => {
+                "READ to consume, or WRITE to produce"
+            }
+            (FindCoordinator, Describe, Group)
+            | (ListOffsets | OffsetFetch | OffsetForLeaderEpoch, Describe, _)
+            | (ConsumerGroupHeartbeat | ShareGroupHeartbeat, Describe, _) => "READ to consume",
+            (FindCoordinator, Describe, TransactionalId) => "WRITE to produce",
+            (DeleteTopics, Describe, _) => "DELETE",
+            (InitProducerId, Write, Topic) => "WRITE on the topics to which it produces",
+            _ => return None,
+        })
     }
 }
 

@@ -92,6 +92,7 @@ pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
     problems.extend(holes_problem(context));
     problems.extend(unreadable_problem(context));
     problems.extend(fenced_writes_problem(context));
+    problems.extend(context.audit.as_ref().and_then(|audit| audit.problem()));
 
     // Readers of masked fields get no records while a record's schema is missing.
     for (partition, wait) in context.schemas.waits.lasting().into_iter().take(NAMED_MAX) {

@@ -25,7 +25,7 @@ use super::connection::{Connection, ConnectionSettings, Served};
 use super::handshake::{CurrentSecurity, HandshakeError, greet};
 use super::limits::{ConnectionLimits, Counted};
 use super::{access, proxy};
-use crate::api::authentication::Authentication;
+use crate::api::authentication::{Authentication, report_handshake};
 use crate::api::context::{Context as ApiContext, Mute, Session};
 use crate::api::{Refusal, authorize, share_end};
 use vltava_network::occupants::{Occupant, after_failed_accept};
@@ -391,8 +391,7 @@ async fn welcome(spec: ListenerSpec, stream: Stream, peer: SocketAddr, mut ticke
             return tracing::debug!(listener = %spec.name, %peer, "the peer has left without a TLS handshake");
         }
         Err(HandshakeError::Refused(why)) => {
-            tracing::info!(listener = %spec.name, %peer, why, "a TLS handshake has failed");
-            return;
+            return report_handshake(&spec.context, &spec.name, peer, &why);
         }
     };
 

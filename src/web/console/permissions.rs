@@ -14,6 +14,7 @@ use vltava_metadata::acls::{LITERAL, PREFIXED};
 use vltava_protocol::acl::{Acl, ROLES};
 use vltava_protocol::principal::{GROUP, Groups, Principal};
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
+use vltava_security::subjects;
 use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, ResourceType, WILDCARD, WILDCARD_PRINCIPAL, in_words,
 };
@@ -166,7 +167,9 @@ impl<'a> SubjectAuthorizer<'a> {
     }
 
     fn decide(&self, resource_type: ResourceType, name: &str, operation: Operation) -> Rule<'a> {
-        self.authorizer.decide(self.image, self.subject, Action { operation, resource_type, name })
+        let action = Action { operation, resource_type, name };
+        let topic = subjects::governing_topic_in(self.image, action);
+        subjects::decide(self.authorizer, self.image, self.subject, action, topic)
     }
 
     /// Returns the decision for each operation on a resource. For a prefix or a wildcard, these are

@@ -273,6 +273,7 @@ tests:
       - {series: 'vltava_conditions{code="disk-full"}', values: "1x40"}
       - {series: 'vltava_conditions{code="controller-without-vote"}', values: "1x40"}
       - {series: 'vltava_conditions{code="writes-fenced"}', values: "1x40"}
+      - {series: 'vltava_conditions{code="audit-events-dropped"}', values: "1x40"}
       - {series: 'vltava_conditions{code="tenant-fills"}', values: "1x40"}
       - {series: 'vltava_conditions{code="thread-saturated"}', values: "1x40"}
       - {series: 'vltava_conditions{code="group-stuck"}', values: "1x40"}
@@ -286,6 +287,7 @@ tests:
           - {labels: '{alertname="VltavaNodeRunsOut"}', value: 1}
           - {labels: '{alertname="VltavaControllerHasNoVote"}', value: 1}
           - {labels: '{alertname="VltavaWritesAreFenced"}', value: 1}
+          - {labels: '{alertname="VltavaAuditLogDropsEvents"}', value: 1}
           - {labels: '{alertname="VltavaTenantRunsOut"}', value: 1}
           - {labels: '{alertname="VltavaThreadIsSaturated"}', value: 1}
           - {labels: '{alertname="VltavaNodeFails"}', value: 1}

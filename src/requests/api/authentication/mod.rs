@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::policy::{Key, Policy};
 pub(super) use report::Attempt;
+pub(crate) use report::report_handshake;
 use vltava_metadata::Image;
 use vltava_network::ldap::{Directory, Lease};
 use vltava_network::sasl::{Exchange, Failure, Identity, KeyWait, Mechanism, Step};

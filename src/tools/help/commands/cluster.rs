@@ -132,7 +132,8 @@ pub const WHY: Program = Program::new(
         (
             "acl PRINCIPAL OPERATION RESOURCE",
             "Why is User:NAME refused an operation, such as Read or Write? RESOURCE is topic:NAME, \
-             group:NAME, transactional-id:NAME, cluster, or tag:TAG/TOPIC for masked fields.",
+             group:NAME, transactional-id:NAME, subject:NAME, cluster, or tag:TAG/TOPIC for masked \
+             fields.",
         ),
     ],
 )
