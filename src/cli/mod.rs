@@ -71,6 +71,7 @@ the server
   why QUESTION                     explain the state of a group, a partition or a permission, and what to do
   events                           show what has happened in a cluster, when, and who did it
   clients                          list the clients by what they cost, or the writers and readers of a topic
+  keys TOPIC                       name the keys with the most records and bytes in a topic or a partition
   tenants                          show the disk space and the partitions of each tenant, beside its limits
   export, plan, apply              keep topics, users, ACLs, quotas, rules, links and captures in files
   tables                           list the Iceberg tables of topics, with their lag

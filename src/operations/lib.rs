@@ -6,13 +6,17 @@
 //! # Files
 //!
 //! * `health/` surveys a cluster, and judges it.
+//! * `clients.rs` tells the cluster's own connections from those of its users.
 //! * `why/` explains the lag of a group.
 //! * `undo/` plans an undo, and carries it out.
 //! * `dead_letters/` sends dead letters back to their topics.
+//! * `keys/` finds the heaviest keys of a topic.
 //! * `switch/` moves the clients of one cluster to another.
 
+pub mod clients;
 pub mod dead_letters;
 pub mod health;
+pub mod keys;
 pub mod switch;
 pub mod undo;
 pub mod why;

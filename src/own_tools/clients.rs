@@ -1,11 +1,13 @@
 //! `vltava clients`: who uses the cluster or a topic, and what each client costs.
 
+use std::cmp::{Ordering, Reverse};
 use std::time::Duration;
 
 use super::command::{self, Failure, UNANSWERED};
 use super::units::{size, span};
 use vltava_client::Cluster;
 use vltava_client::usage::{self, Rates, Usage};
+use vltava_operations::clients::{is_clusters_own, json};
 use vltava_protocol::calendar::iso;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
@@ -21,6 +23,29 @@ const WHO: [&str; 5] = ["USER", "CLIENT-ID", "LIBRARY", "ADDRESS", "CONNECTIONS"
 const COSTS: [&str; 5] = ["REQUESTS/S", "IN/S", "OUT/S", "THREAD", "THROTTLED"];
 const USES: [&str; 2] = ["LAST-WRITE", "LAST-READ"];
 
+/// Compares two clients by one column.
+type Order = fn(&(Identity, Rates), &(Identity, Rates)) -> Ordering;
+
+/// The columns for `--sort`. Figures come with the highest first, and names in alphabetical order.
+const BY_IDENTITY: [(&str, Order); 5] = [
+    ("user", |(a, _), (b, _)| a.user.cmp(&b.user)),
+    ("client-id", |(a, _), (b, _)| a.client_id.cmp(&b.client_id)),
+    ("library", |(a, _), (b, _)| a.software.cmp(&b.software)),
+    ("address", |(a, _), (b, _)| a.address.cmp(&b.address)),
+    ("connections", |(_, a), (_, b)| b.connections.cmp(&a.connections)),
+];
+const BY_COST: [(&str, Order); 5] = [
+    ("requests", |(_, a), (_, b)| b.requests.total_cmp(&a.requests)),
+    ("in", |(_, a), (_, b)| b.bytes_in.total_cmp(&a.bytes_in)),
+    ("out", |(_, a), (_, b)| b.bytes_out.total_cmp(&a.bytes_out)),
+    ("thread", |(_, a), (_, b)| b.thread_percent.total_cmp(&a.thread_percent)),
+    ("throttled", |(_, a), (_, b)| b.throttled_ms.total_cmp(&a.throttled_ms)),
+];
+const BY_USE: [(&str, Order); 2] = [
+    ("last-write", |(_, a), (_, b)| b.wrote.cmp(&a.wrote)),
+    ("last-read", |(_, a), (_, b)| b.read.cmp(&a.read)),
+];
+
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, clients)
@@ -33,40 +58,72 @@ async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure>
     let seconds = command::number(parsed, "seconds")?.unwrap_or(SECONDS).unsigned_abs();
     let top = usize::try_from(command::number(parsed, "top")?.unwrap_or(TOP)).unwrap_or(usize::MAX);
     let topic = parsed.value("topic");
+    let order = read_order(parsed)?;
 
     // The table of a topic has no rates, so there is no need to wait.
     let needs_rates = topic.is_none() || parsed.has("json");
     let time = Duration::from_secs(if needs_rates { seconds } else { 0 });
     let mut usage = match (usage::watch(cluster, topic.map(str::to_owned), time).await, topic) {
         (Err(error), Some(topic)) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-            let known = cluster.metadata(None, false).await?.topics;
-            return Err(Failure::no_topic(topic, known.iter().filter_map(|it| it.name.as_deref())));
+            return Err(Failure::unknown_topic(cluster, topic).await);
         }
         (usage, _) => usage?,
     };
 
-    let output = match topic {
-        _ if parsed.has("json") => format!("{}\n", usage.json()),
-        Some(topic) => {
-            // Show first the clients that have written or read the topic most recently.
-            usage.clients.sort_by_key(|(_, rates)| std::cmp::Reverse(rates.wrote.max(rates.read)));
-            topic_report(&usage, topic, top)
+    // After a switch to another cluster, brokers redirect their clients to it, and `sent_on` is
+    // when that last happened to a client.
+    let has_redirects = usage.clients.iter().any(|(_, rates)| rates.sent_on.is_some());
+    match order {
+        Some(order) => usage.clients.sort_by(order),
+        None if parsed.has("json") => {}
+        None if topic.is_some() => {
+            usage.clients.sort_by_key(|(_, rates)| Reverse(rates.wrote.max(rates.read)));
         }
-        // After a switch to another cluster, brokers redirect their clients to it, and `sent_on`
-        // is when that last happened to a client. Show the most recently redirected clients first.
-        None if usage.clients.iter().any(|(_, rates)| rates.sent_on.is_some()) => {
-            usage.clients.sort_by_key(|(_, rates)| std::cmp::Reverse(rates.sent_on));
-            let heads = [&COSTS[..], &["LAST-SENT-ON"]].concat();
-            table(&usage, top, &heads, |rates| [costs(rates), vec![moment(rates.sent_on)]].concat())
+        None => usage.clients.sort_by_key(|(_, rates)| Reverse(rates.sent_on)),
+    }
+
+    if parsed.has("json") {
+        say(&format!("{}\n", json(&usage)));
+    } else if let Some(topic) = topic {
+        say(&topic_report(&usage, topic, top));
+    } else {
+        let with_own = usage.clients.len();
+        usage.clients.retain(|(who, _)| parsed.has("all") || !is_clusters_own(who));
+        say(&costs_report(&usage, top, has_redirects));
+        if usage.clients.len() < with_own {
+            let left_out = with_own - usage.clients.len();
+            say(&format!("And {left_out} of the cluster itself: --all shows them.\n"));
         }
-        None => table(&usage, top, &COSTS, costs),
-    };
-    say(&output);
+    }
 
     for (broker, why) in &usage.unknown {
         complain(&format!("The clients of broker {broker} are missing: {why}\n"));
     }
     Ok(if usage.unknown.is_empty() { 0 } else { UNANSWERED })
+}
+
+/// Reads `--sort`, which takes a column of the table as its header or the help writes it.
+fn read_order(parsed: &Parsed) -> Result<Option<Order>, Failure> {
+    let Some(typed) = parsed.value("sort") else { return Ok(None) };
+    let figures: &[_] = if parsed.has("topic") { &BY_USE } else { &BY_COST };
+    let columns = || figures.iter().chain(&BY_IDENTITY);
+
+    let wanted = typed.to_lowercase();
+    match columns().find(|(name, _)| *name == wanted.trim_end_matches("/s")) {
+        Some((_, order)) => Ok(Some(*order)),
+        None => {
+            let names = command::list(columns().map(|(name, _)| name));
+            Err(Failure::misread(format!("--sort takes one of {names}, not '{typed}'")))
+        }
+    }
+}
+
+fn costs_report(usage: &Usage, top: usize, has_redirects: bool) -> String {
+    if !has_redirects {
+        return table(usage, top, &COSTS, costs);
+    }
+    let heads = [&COSTS[..], &["LAST-SENT-ON"]].concat();
+    table(usage, top, &heads, |rates| [costs(rates), vec![moment(rates.sent_on)]].concat())
 }
 
 fn costs(rates: &Rates) -> Vec<String> {

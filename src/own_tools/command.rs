@@ -40,6 +40,12 @@ impl Failure {
         Self::new(format!("there is no topic {}.{}", OnOneLine(topic), did_you_mean(topic, known)))
     }
 
+    /// As [`Self::no_topic`], with a suggestion from the topics of `cluster`.
+    pub(crate) async fn unknown_topic(cluster: &mut Cluster, topic: &str) -> Self {
+        let known = cluster.metadata(None, false).await.map(|all| all.topics).unwrap_or_default();
+        Self::no_topic(topic, known.iter().filter_map(|known| known.name.as_deref()))
+    }
+
     /// A failure for an invalid command line.
     pub(crate) fn misread(why: impl Into<String>) -> Self {
         Self { code: MISREAD, why: why.into() }

@@ -20,6 +20,7 @@ mod dead_letters;
 mod declared;
 mod drain;
 mod events;
+mod keys;
 mod kubernetes;
 mod link;
 mod master_keys;
@@ -62,6 +63,7 @@ pub static TOOLS: &[Command] = &[
     ("apply", declared::apply),
     ("tenants", tenants::run),
     ("clients", clients::run),
+    ("keys", keys::run),
     ("tables", tables::run),
     ("captures", captures::run),
     ("schemas", schemas::run),

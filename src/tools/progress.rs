@@ -14,6 +14,8 @@ const WIDTH: u64 = 30;
 pub struct Progress {
     what: &'static str,
     total: u64,
+    /// The bar may be drawn when the number of complete steps is a multiple of this.
+    stride: u64,
     shown: bool,
     last: Instant,
 }
@@ -22,7 +24,13 @@ impl Progress {
     /// A bar for `total` steps, counted as `what`, such as "records". It appears after a short while.
     pub fn new(what: &'static str, total: u64) -> Self {
         let shown = std::io::stderr().is_terminal() && total < u64::MAX;
-        Self { what, total, shown, last: Instant::now() }
+        let stride = if total > STEPS * STEPS { STEPS } else { 1 };
+        Self { what, total, stride, shown, last: Instant::now() }
+    }
+
+    /// As [`Progress::new`], for work that completes many steps between two updates.
+    pub fn in_large_steps(what: &'static str, total: u64) -> Self {
+        Self { stride: 1, ..Self::new(what, total) }
     }
 
     /// As [`Progress::new`], for work that prints meanwhile: there is no bar if the output goes to a terminal too.
@@ -34,8 +42,7 @@ impl Progress {
 
     /// Updates the bar: `done` steps are complete.
     pub fn at(&mut self, done: u64) {
-        let is_one_of_many = self.total > STEPS * STEPS && !done.is_multiple_of(STEPS);
-        if !self.shown || is_one_of_many || self.last.elapsed() < INTERVAL {
+        if !self.shown || !done.is_multiple_of(self.stride) || self.last.elapsed() < INTERVAL {
             return;
         }
         self.last = Instant::now();

@@ -28,6 +28,7 @@ PATIENCE_SECONDS = 300
 SIDEBAR_PATHS = "return [...document.querySelectorAll('#top nav a')].map((link) => link.hash.slice(2))"
 # The pages that the sidebar does not list.
 INNER_PATHS = [f"topics/shop.orders/{tab}" for tab in ("messages", "partitions", "consumers", "settings", "masks")]
+INNER_PATHS += ["topics/shop.orders/keys", "quotas?user=shop&client-id=till"]
 INNER_PATHS += [f"security/{tab}" for tab in ("roles", "groups", "permissions/User:shop")]
 INNER_PATHS += [f"topics/{LONG_NAME}", "groups/billing", "dead-letters/dlq.jobs", "tenants/shop."]
 INNER_PATHS += ["schemas/shop.orders-value", "schemas/shop.orders-value/check"]
@@ -37,6 +38,8 @@ CLAIMS = """
     return [...document.querySelectorAll('main .good, main .is-good, .verdict h2')]
         .filter((one) => one.tagName !== 'H2' || /is healthy|works/.test(one.innerText))
         .map((one) => one.innerText)"""
+# The overview has a line of its own in place of the banner.
+BANNER = "pulse.innerText || document.querySelector('.health [data-away]')?.innerText"
 # A page must tell of a fault within this time.
 NOTICE_SECONDS = 10
 
@@ -135,6 +138,53 @@ def test_the_newest_records_say_where_a_busy_partition_is_cut(shop: Shop, page: 
     page.shows("quiet")
     before, after = page.text(".records").split("records of busier partitions are left out")
     assert "quiet" not in before and "busy" not in after
+
+
+def test_a_large_partition_leads_to_its_heaviest_key_and_its_record(shop: Shop, page: Browser) -> None:
+    shop.run("topics --create --topic skewed --partitions 3")
+    shop.until_known("skewed")
+    for number in range(60):
+        shop.producer.produce("skewed", "small", f"customer-{number % 12}", number % 3)
+    for key in "<b>whale</b>", "<b>whale</b>", "k" * 500, b"\xff\x01":
+        shop.producer.produce("skewed", "x" * 100_000, key, 2)
+    assert shop.producer.flush(60) == 0
+
+    def fits(name: str) -> None:
+        for size in (PHONE, LAPTOP):
+            page.resize(size)
+            assert page.sideways_scrollers() == []
+            page.screenshot(f"{name}-{size[0]}")
+
+    page.open("topics/skewed/partitions")
+    until("rates and sizes are there", lambda: re.search(r"\t24\t0\t39\d\.?\d? KiB\s+0 B", page.text("tbody")))
+    fits("sizes")
+    page.find("[aria-label='Keys of partition 2']").click()
+    page.shows("Exact. Everything was read: 24 records with 7 keys.")
+    assert page.text("[aria-label='keys by bytes'] tbody th") == "<b>whale</b>"
+    assert page.text("[aria-label='keys by records'] tbody th").startswith("customer-")
+    fits("keys")
+    page.find("[aria-label='keys by bytes'] tbody a").click()
+    page.shows("2\t21\t", ".records tbody tr")
+    assert page.complaints() == []
+
+
+def test_an_offset_leads_to_its_record_and_a_client_to_its_quota(page: Browser) -> None:
+    page.open("groups/billing")
+    assert page.find("[data-title=Committed] a").get_attribute("hash").endswith("?partition=0&from=offset&offset=0")
+    page.shows("committed 0", ".why")
+    assert "from=offset&offset=0" in page.find(".why a").get_attribute("hash")
+
+    page.open("clients")
+    assert "fetcher" not in page.text()
+    page.find("[type=checkbox]").click()
+    page.shows("-fetcher-")
+    page.find("rdkafka", By.LINK_TEXT).click()
+    page.shows("User ANONYMOUS, Client id rdkafka")
+    page.button("Limit this client id").click()
+    page.submit("Save", consumer_byte_rate="1GiB")
+    page.shows("Client id rdkafka\t1\t", "[aria-label='quotas that apply']")
+    assert "User shop" not in page.text("[aria-label='quotas that apply']")
+    page.screenshot("quota-of-a-client")
 
 
 def test_an_open_transaction_is_listed_until_it_ends(shop: Shop, page: Browser) -> None:
@@ -239,9 +289,19 @@ def test_the_headline_follows_the_verdict_of_cluster_status(shop: Shop, page: Br
     page.shows("Broker 3 does not serve", ".health")
     shop.run("configs --alter --topic fragile --add-config min.insync.replicas=2")
     agrees("failing", "Parts of the cluster are failing.")
-    assert page.find(".health li a").get_attribute("hash") == "#/topics/fragile/partitions", "the worst comes first"
-    shop.start()
+    assert page.text("body").count("Broker 3") == 1 and "is silent" not in page.text(".health")
+    assert page.text(".health li.failing .words") == "Broker 3 does not serve.", "one cause is one line"
+    page.screenshot("stopped-broker")
+    page.find(".health summary").click()
+    assert page.find(".folded a[href*=topics]").get_attribute("hash") == "#/topics/fragile/partitions", "worst first"
     shop.run("topics --delete --topic fragile")
+    until("the topic is gone", lambda: "fragile" not in page.text(".health"))
+    assert "shop.orders: 6 partitions" in page.text(".health"), "a refresh folds nothing"
+    for size in (PHONE, LAPTOP):
+        page.resize(size)
+        assert page.sideways_scrollers() == []
+        page.screenshot(f"stopped-broker-unfolded-{size[0]}")
+    shop.start()
 
 
 def test_a_refresh_keeps_the_focus_and_the_order(shop: Shop, page: Browser) -> None:
@@ -269,7 +329,7 @@ def test_no_page_says_that_all_is_well_after_a_fault(shop: Shop, page: Browser) 
             # Some pages wait for the node that is away.
             with suppress(AssertionError):
                 page.settled(0.2)
-            banner, claims = page.driver.execute_script(f"return [pulse.innerText, (() => {{ {CLAIMS} }})()]")
+            banner, claims = page.driver.execute_script(f"return [{BANNER}, (() => {{ {CLAIMS} }})()]")
             assert banner, f"{path} when {fault}"
             # Once the cluster knows of the fault, the parts that it has spared are green again.
             assert not claims or (path and "may be out of date" not in banner), f"{path} when {fault}: {claims}"

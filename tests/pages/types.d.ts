@@ -52,7 +52,7 @@ interface Question<Plan, Result> {
   preview?: (values: Texts) => Plan | Promise<Plan>;
   run: (values: Texts, change: Change, plan: Plan) => Result | Promise<Result>;
   /** The note after the change. */
-  done?: string | ((result: Result) => string);
+  done?: string | ((result: Result) => Child);
 }
 
 // Answers of the console
@@ -61,7 +61,7 @@ interface Session {
   login: boolean; passwords: boolean; tokens: boolean; signOn: string | null;
   user: string | null; groups: string[] | null; token: string | null; version: string; cluster: string | null;
 }
-interface ClusterEvent { id: string; time: Long; kind: string; text: string }
+interface ClusterEvent { id: string; time: Long; kind: string; text: string; user: string | null }
 interface Why { causes: { cause: string; evidence: string[]; next: string[] }[]; history: string[] }
 interface Actor {
   name: string; state: string; uptime_ms: number | null; detail: string | null; restarts: number; children: Actor[];
@@ -86,8 +86,9 @@ interface Health {
   brokers: { id: number; serves: boolean }[];
   quorum: { voters: { id: number; silent: boolean }[] } | null; lacksController: boolean;
   troubles: Trouble[]; unknown: string[];
-  findings: { topic: string; state: string; why: string }[];
+  findings: Finding[];
 }
+interface Finding { topic: string; state: string; why: string; causes: { broker: number; kind: string }[] }
 interface LoadPoint { age: number; bytesIn: number | null; bytesOut: number | null; disks: Record<string, number> }
 interface Reassignment {
   topic: string; partition: number; leader: number | null; replicas: number[]; adding: number[]; removing: number[];
@@ -112,6 +113,13 @@ interface Topic {
 }
 interface Partition {
   partition: number; leader: number; replicas: number[]; inSync: number[]; begin: Long | null; end: Long | null;
+}
+interface Weight { records: number; bytes: number }
+interface HeavyKey extends Weight { key: Piece; partition: number; offset: Long }
+/** It has an `id` for as long as the count goes on. */
+interface KeyReport {
+  id?: string; failure?: string; accuracy: string; headline: string; remarks: string[];
+  offsets: { planned: Long; read: Long }; total: Weight; byRecords: HeavyKey[]; byBytes: HeavyKey[];
 }
 /** A key, a value or a header's value: its first bytes in Base64, and the number of all. */
 interface Piece { data: string; size: number; schema?: Piece & { id: number; type?: string; subject?: string; error?: string } }
@@ -169,7 +177,7 @@ interface Verdict { operation: string; isAllowed: boolean; hasAcl: boolean; reas
 interface ResourceVerdicts { resourceType: string; patternType: string; name: string; decisions: Verdict[] }
 interface Credentials { user: string; mechanism: string }
 interface Client {
-  user: string; clientId: string; software: string; address: string; connections: number;
+  user: string; clientId: string; software: string; address: string; connections: number; isOwn: boolean;
   requestsPerSecond: number; bytesInPerSecond: number; bytesOutPerSecond: number; threadPercent: number;
   throttledMsPerSecond: number; lastWrite: Long | null; lastRead: Long | null;
 }
@@ -214,6 +222,10 @@ interface Answers {
   "undo-window": { windowMs: Long | null };
   "message-sample": { text: string };
   "topic": { name: string; id: string; partitions: Partition[] };
+  "partition-sizes": { sizes: Record<string, Long> };
+  "keys": KeyReport;
+  "keys-step": KeyReport;
+  "keys-stop": object;
   "amounts": { values: Texts };
   "configs": { configs: Config[] };
   "messages": Edges & { records: Message[]; unfinished: number[]; over: boolean; skipped?: string | null };

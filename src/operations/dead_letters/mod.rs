@@ -21,7 +21,7 @@
 //! Nothing is ever deleted from a queue.
 
 mod letter;
-mod reading;
+pub(crate) mod reading;
 mod receipts;
 mod report;
 mod sending;
@@ -271,12 +271,12 @@ async fn send(
 }
 
 /// An error that a retry would not mend.
-fn invalid(message: String) -> ClientError {
+pub(crate) fn invalid(message: String) -> ClientError {
     ClientError::Api(ApiError::new(ErrorCode::InvalidRequest, message))
 }
 
 /// Puts `context` before the text of a broker's error, which does not name its topic.
-fn explained(error: ClientError, context: &str) -> ClientError {
+pub(crate) fn explained(error: ClientError, context: &str) -> ClientError {
     match error.code() {
         Some(code) => ClientError::Api(ApiError::new(code, format!("{context}: {error}"))),
         None => error,

@@ -43,7 +43,7 @@ pub(super) async fn offset_at(
 /// breaks. The second argument of `visit` says whether the record's transaction was aborted.
 ///
 /// Returns the offset at which to go on, which lies after the start of the range.
-pub(super) async fn read(
+pub(crate) async fn read(
     cluster: &mut Cluster,
     place: &TopicPartition,
     range: Range<Offset>,

@@ -109,7 +109,7 @@ impl ClusterState {
         let scope = if self.unseen().is_empty() { "" } else { " that this user sees" };
         let _ = writeln!(text, "partitions    {partition_count}{scope}: {counts}");
 
-        for Finding { topic, partition, lack, why } in findings.iter().take(LISTED_MAX) {
+        for Finding { topic, partition, lack, why, .. } in findings.iter().take(LISTED_MAX) {
             let _ = writeln!(text, "  {topic}-{partition}: {}: {why}", lack.name());
         }
         if findings.len() > LISTED_MAX {
@@ -166,6 +166,7 @@ fn finding_json(finding: &Finding<'_>) -> Value {
         "partition": finding.partition,
         "state": finding.lack.name(),
         "why": finding.why,
+        "causes": finding.causes,
     })
 }
 

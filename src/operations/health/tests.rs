@@ -81,6 +81,12 @@ fn each_degraded_partition_and_broker_is_named_with_its_reason() {
         "t-0: offline: broker 3 does not serve\n  \
          t-1: under min.insync.replicas: the replica on broker 2 is offline; broker 3 does not serve"
     );
+    let mut stopped = seen();
+    down(&mut stopped);
+    assert_eq!(
+        stopped.json()["findings"][1]["causes"].to_string(),
+        r#"[{"broker":2,"kind":"offline"},{"broker":3,"kind":"down"}]"#
+    );
     let empty = |seen: &mut ClusterState| {
         seen.brokers[1].is_fenced = true;
         seen.topics[0].partitions.truncate(1);

@@ -1,6 +1,9 @@
 //! Judges the state of a cluster by the responses of its brokers. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::Serialize;
 
 use vltava_protocol::problems::{Code, Problem, Severity};
 use vltava_protocol::types::{Millis, NodeId, PartitionId};
@@ -96,12 +99,51 @@ impl Lack {
     }
 }
 
+/// What keeps a broker's replica from being in sync, or from leading.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Obstacle {
+    Down,
+    DiskFailed,
+    DiskFull,
+    DiskHangs,
+    Offline,
+    Unelected,
+    Behind,
+}
+
+/// A reason why partitions are unhealthy. The console shows all that have the same one together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Cause {
+    broker: NodeId,
+    kind: Obstacle,
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let id = self.broker;
+        match self.kind {
+            Obstacle::Down => write!(f, "broker {id} does not serve"),
+            Obstacle::DiskFailed => write!(f, "the log directory of broker {id} is offline"),
+            Obstacle::DiskFull => write!(f, "a disk of broker {id} is full"),
+            Obstacle::DiskHangs => write!(f, "a disk of broker {id} does not answer"),
+            Obstacle::Offline => write!(f, "the replica on broker {id} is offline"),
+            Obstacle::Unelected => {
+                write!(f, "broker {id} waits for an election (vltava why leader)")
+            }
+            Obstacle::Behind => write!(f, "broker {id} is behind"),
+        }
+    }
+}
+
 /// An unhealthy partition, with the reason in words.
 pub(super) struct Finding<'a> {
     pub(super) topic: &'a str,
     pub(super) partition: PartitionId,
     pub(super) lack: Lack,
     pub(super) why: String,
+    /// Empty if only the replicas that a reassignment is adding are not in sync.
+    pub(super) causes: Vec<Cause>,
 }
 
 /// Whether a partition has no leader, or fewer in-sync replicas than replicas.
@@ -318,16 +360,9 @@ impl ClusterState {
         let mut findings = Vec::new();
         for topic in &self.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            for partition in &topic.partitions {
-                if let Some((lack, why)) = self.judge(name, partition) {
-                    findings.push(Finding {
-                        topic: name,
-                        partition: partition.partition_index,
-                        lack,
-                        why,
-                    });
-                }
-            }
+            findings.extend(
+                topic.partitions.iter().filter_map(|partition| self.judge(name, partition)),
+            );
         }
 
         // The text report lists only the first few, and people know their own topics best.
@@ -349,12 +384,16 @@ impl ClusterState {
 
     /// Returns the worst thing that a partition lacks and why, or `None` if it is healthy. The
     /// worst is to lack a leader, then `min.insync.replicas`, and then any in-sync replica.
-    fn judge(&self, topic: &str, partition: &MetadataResponsePartition) -> Option<(Lack, String)> {
+    fn judge<'a>(
+        &self,
+        topic: &'a str,
+        partition: &MetadataResponsePartition,
+    ) -> Option<Finding<'a>> {
         // The replicas that should be in the ISR and are not.
         let missing = self.missing(topic, partition);
         let min_isr = self.min_isr_of(topic, partition);
 
-        if partition.leader_id < 0 {
+        let (lack, culprits) = if partition.leader_id < 0 {
             // Explain why each candidate does not lead. If the ISR is empty, any replica may be a
             // candidate, because eligible leader replicas leave the ISR when they stop (KIP-966).
             let may_lead = if partition.isr_nodes.is_empty() {
@@ -362,49 +401,44 @@ impl ClusterState {
             } else {
                 &partition.isr_nodes
             };
-            return Some((Lack::Leader, self.reasons(may_lead, partition)));
-        }
-
-        if partition.isr_nodes.len() < min_isr {
-            let why = if missing.is_empty() {
-                // The only replicas outside the ISR are those that a reassignment is adding.
-                format!("{min_isr} replicas must be in sync, and the new ones are not yet")
-            } else {
-                self.reasons(&missing, partition)
-            };
-            return Some((Lack::MinIsr, why));
-        }
-
-        if missing.is_empty() {
+            (Lack::Leader, may_lead)
+        } else if partition.isr_nodes.len() < min_isr {
+            (Lack::MinIsr, &missing)
+        } else if !missing.is_empty() {
+            (Lack::Replicas, &missing)
+        } else {
             return None;
-        }
-        Some((Lack::Replicas, self.reasons(&missing, partition)))
+        };
+
+        let cause = |&broker: &NodeId| Cause { broker, kind: self.obstacle(broker, partition) };
+        let causes = Vec::from_iter(culprits.iter().map(cause));
+        let why = if lack == Lack::MinIsr && causes.is_empty() {
+            // The only replicas outside the ISR are those that a reassignment is adding.
+            format!("{min_isr} replicas must be in sync, and the new ones are not yet")
+        } else {
+            Vec::from_iter(causes.iter().map(Cause::to_string)).join("; ")
+        };
+        Some(Finding { topic, partition: partition.partition_index, lack, why, causes })
     }
 
-    /// Joins the reasons why each of `replicas` is not in sync or cannot lead.
-    fn reasons(&self, replicas: &[NodeId], partition: &MetadataResponsePartition) -> String {
-        let reasons = replicas.iter().map(|id| self.reason(*id, partition));
-        reasons.collect::<Vec<_>>().join("; ")
-    }
-
-    /// The reason why a replica is not in sync or cannot lead.
-    fn reason(&self, id: NodeId, partition: &MetadataResponsePartition) -> String {
+    /// The reason why the replica on broker `id` is not in sync or cannot lead.
+    fn obstacle(&self, id: NodeId, partition: &MetadataResponsePartition) -> Obstacle {
         let has = |code| self.has_problem(id, code);
         let is_offline = partition.offline_replicas.contains(&id);
         if !self.serves(id) {
-            format!("broker {id} does not serve")
+            Obstacle::Down
         } else if is_offline && has(Code::DiskFailed) {
-            format!("the log directory of broker {id} is offline")
+            Obstacle::DiskFailed
         } else if has(Code::DiskFull) && (is_offline || partition.leader_id >= 0) {
-            format!("a disk of broker {id} is full")
+            Obstacle::DiskFull
         } else if is_offline && has(Code::DiskHangs) {
-            format!("a disk of broker {id} does not answer")
+            Obstacle::DiskHangs
         } else if is_offline {
-            format!("the replica on broker {id} is offline")
+            Obstacle::Offline
         } else if partition.leader_id < 0 {
-            format!("broker {id} waits for an election (vltava why leader)")
+            Obstacle::Unelected
         } else {
-            format!("broker {id} is behind")
+            Obstacle::Behind
         }
     }
 }

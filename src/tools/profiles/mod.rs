@@ -48,7 +48,7 @@ const PAIRS: [&str; 4] =
     ["command-property", "consumer-property", "producer-property", "producer-props"];
 
 /// The tools, the options and the sub-commands that change nothing.
-const READING_TOOLS: [&str; 11] = [
+const READING_TOOLS: [&str; 12] = [
     "vltava broker-api-versions",
     "vltava cluster status",
     "vltava console-consumer",
@@ -57,6 +57,7 @@ const READING_TOOLS: [&str; 11] = [
     "vltava plan",
     "vltava tenants",
     "vltava get-offsets",
+    "vltava keys",
     "vltava link",
     "vltava replica-verification",
     "vltava why",

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::lacks::Lacks;
 use vltava_client::{Cluster, usage};
+use vltava_operations::clients;
 use vltava_protocol::usage::Question;
 
 /// The time over which rates are measured.
@@ -22,5 +23,5 @@ pub(super) async fn list(
     for (id, why) in &usage.unknown {
         lacks.add(format!("The clients of broker {id} are missing: {why}."));
     }
-    Ok(usage.json())
+    Ok(clients::json(&usage))
 }

@@ -52,6 +52,9 @@ static FILES: &[File] = files! {
     "/overview.js", SCRIPT, "overview.js";
     "/topics.js", SCRIPT, "topics.js";
     "/topic.js", SCRIPT, "topic.js";
+    "/partitions.js", SCRIPT, "partitions.js";
+    "/keys.js", SCRIPT, "keys.js";
+    "/links.js", SCRIPT, "links.js";
     "/messages.js", SCRIPT, "messages.js";
     "/send.js", SCRIPT, "send.js";
     "/events.js", SCRIPT, "events.js";

@@ -4,7 +4,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::net::IpAddr;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 use super::cluster::may_describe_cluster;
 use super::fault::Fault;
 use vltava_client::Cluster;
+use vltava_operations::clients::is_clusters_own;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::{decode, encode};
@@ -153,25 +153,13 @@ fn client_traffic(answer: &DescribeLogDirsResponse) -> Option<Traffic> {
     let report: Report = decode(answer.unknown_tags.get(tag::CLIENTS)?).ok()?;
     let mut sum = Traffic::default();
     for client in &report.clients {
-        if !is_clusters_own(&client.identity.client_id) {
+        // The cluster's own traffic would make an idle cluster look busy.
+        if !is_clusters_own(&client.identity) {
             sum.bytes_in += client.bytes_in;
             sum.bytes_out += client.bytes_out;
         }
     }
     Some(sum)
-}
-
-/// Whether `client_id` is that of a node, a follower or a console. Their traffic would make an idle
-/// cluster look busy.
-fn is_clusters_own(client_id: &str) -> bool {
-    if let Some(rest) = client_id.strip_prefix("console-") {
-        // A console's id ends with its user's address, unlike that of `vltava console-producer`.
-        return rest.starts_with("history-") || rest.parse::<IpAddr>().is_ok();
-    }
-    if let Some(rest) = client_id.strip_prefix("node-").or(client_id.strip_prefix("broker-")) {
-        return rest.parse::<NodeId>().is_ok() || rest.contains("-fetcher-");
-    }
-    client_id == "console"
 }
 
 #[cfg(test)]

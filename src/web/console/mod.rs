@@ -48,6 +48,9 @@
 //! | `actors` | | the actors of this node as a tree |
 //! | `topics` | | `topics` with the number of partitions, and of those that lack replicas or a leader |
 //! | `topic` | `topic` | its partitions with leaders, replicas and offsets |
+//! | `partition-sizes` | `topic` | `sizes`: the bytes of each partition on its leader's disk |
+//! | `keys` | `topic`, `top`, [`partition`, `last`] | as `vltava keys --json`; `id` if unfinished, or a `failure` |
+//! | `keys-step`, `keys-stop` | that `id` | as `keys`; nothing |
 //! | `topic-create` | `topic`, `partitions`, `replicas`, [`configs`] | |
 //! | `topic-delete` | `topic`, its `id` | |
 //! | `topic-extend` | `topic`, `partitions`, \[`id`\] | |
@@ -125,11 +128,13 @@ pub mod gate;
 mod groups;
 mod guard;
 mod history;
+mod keys;
 mod lacks;
 mod lag;
 mod load;
 mod messages;
 mod mirrors;
+mod partition_sizes;
 mod permissions;
 mod progress;
 mod pulse;

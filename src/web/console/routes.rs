@@ -8,8 +8,8 @@ use super::lacks::Lacks;
 use super::service::Node;
 use super::{
     clients, cluster as brokers, configs, counters, dead_letters, details, emptying, encoding,
-    groups, messages, mirrors, permissions, reassignments, reset, rights, schema_changes, schemas,
-    sending, tenants, topics, transactions, undo,
+    groups, keys, messages, mirrors, partition_sizes, permissions, reassignments, reset, rights,
+    schema_changes, schemas, sending, tenants, topics, transactions, undo,
 };
 use crate::local_registry::Schemas;
 use vltava_client::{Cluster, events};
@@ -77,6 +77,12 @@ async fn look(call: &Call<'_>, cluster: &mut Cluster, lacks: &mut Lacks) -> Resu
         "message-sample" => encoding::sample(call.registry()?, read(body)?).await,
         "dead-letter-queues" => dead_letters::queues(cluster, node).await,
         "dead-letter-spans" => dead_letters::spans(cluster, &read(body)?).await,
+
+        // What makes a partition large.
+        "partition-sizes" => partition_sizes::list(cluster, &read(body)?, lacks).await,
+        "keys" => keys::begin(call, cluster, &read(body)?).await,
+        "keys-step" => keys::step(call, cluster, read(body)?).await,
+        "keys-stop" => Ok(keys::stop(call, &read(body)?)),
 
         // The schema registry.
         "schemas" => schemas::list(call.schemas).await,
@@ -163,6 +169,7 @@ fn needed_permission(name: &str, code: &str) -> Option<String> {
         (_, "topic-delete" | "topic-empty" | "group-delete") => "Delete",
         ("TOPIC", "messages" | "message") | (_, "group-commit") => "Read",
         ("TOPIC", "message-send") | ("TRANSACTIONAL_ID", "transaction-end") => "Write",
+        ("TOPIC", "keys" | "keys-step") => "Read",
         ("TOPIC", "message-send-again") => "Read and Write",
         ("TOPIC", "topic-extend")
         | ("CLUSTER", "acl-create" | "acl-delete" | "acl-preset" | "user-set" | "user-delete")
@@ -192,6 +199,7 @@ pub(super) fn memory(name: &str) -> usize {
         | "act-undo" | "masks" | "message-send" | "message-send-again" | "message-schemas"
         | "message-sample" | "clients" | "tables" | "events" | "group-why" | "reassignments"
         | "dead-letter-step" | "captures" | "group-reset" => 24 << 20,
+        "keys" | "keys-step" => 24 << 20,
         _ => 2 << 20,
     }
 }

@@ -21,7 +21,7 @@ use super::pulse::{FRESH_MS, Pulse, RECENT_MS};
 use super::reply::Reply;
 use super::sessions::{Session, Sessions, check_node};
 use super::sign_on::{Renewal, Returned, SignOn};
-use super::{changes, files, guard, routes, sampler};
+use super::{changes, files, guard, keys, routes, sampler};
 use crate::access::logins::{Login, Refusal, Users, is_secured, parse_authorization};
 use crate::access::ticket::{Ticket, cost};
 use crate::access::{Access, HttpListenerSpec};
@@ -64,6 +64,8 @@ pub(super) struct Node {
     pub(super) users: Option<Users>,
     /// The past of the brokers' traffic and disks.
     pub(super) load: Load,
+    /// The counts of keys that are going on.
+    pub(super) key_counts: keys::Counts,
     pulse: Pulse,
 }
 
@@ -99,6 +101,7 @@ pub async fn serve_console(
             programs: Programs::default(),
             users,
             load: Load::default(),
+            key_counts: keys::Counts::default(),
             pulse: Pulse::new(route.clone()),
         },
     });
@@ -108,6 +111,7 @@ pub async fn serve_console(
         loop {
             sleep(FORGET_EVERY).await;
             service.sessions.forget_old(service.node.clock.monotonic());
+            service.node.key_counts.forget_old();
         }
     };
     let sampling = sampler::run(

@@ -209,6 +209,7 @@ pub const CLIENTS: Program = Program::new("vltava clients",
      topic.")
     .examples(&[
         ("The busiest clients", "vltava clients -b localhost:9092"),
+        ("The biggest producers", "vltava clients -b localhost:9092 --sort in"),
         ("Whether a topic is still in use", "vltava clients -b localhost:9092 --topic orders"),
     ])
     .options(&[
@@ -217,8 +218,15 @@ pub const CLIENTS: Program = Program::new("vltava clients",
             opt("--topic NAME",
                 "List only the clients that have produced to this topic or consumed from it."),
             opt("--seconds SECONDS", "How many seconds to measure the rates for. (default: 3)"),
+            opt("--sort COLUMN",
+                "Sort by thread, in, out, requests, throttled or connections, the highest first, or \
+                 by user, client-id, library or address. With --topic, last-write and last-read \
+                 take the place of the rates. (default: thread, or with --topic the last use)").newer(),
             opt("--top N", "How many clients the table shows. (default: 20)"),
-            opt("--json", "Print all clients as JSON, for programs."),
+            opt("--all",
+                "Also show the cluster's own connections: those of nodes, followers, the audit \
+                 log, the schema registry and the console."),
+            opt("--json", "Print all clients as JSON, for programs. The cluster's own have isOwn."),
         ]),
     ])
     .notes("Exit codes: 0 all brokers have answered, 1 a request is refused, 2 the command line is invalid, \

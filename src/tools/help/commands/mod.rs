@@ -76,6 +76,7 @@ pub static ALL: &[Program] = &[
     topics::CONFIGS,
     topics::DELETE_RECORDS,
     topics::GET_OFFSETS,
+    topics::KEYS,
     topics::TOPICS,
     topics::UNDO,
     transactions::TRANSACTIONS,

@@ -3,6 +3,33 @@
 use super::shared::{ANY_CONNECTION, CONNECTION, JSON, OWN_CONNECTION};
 use crate::help::{Program, opt};
 
+pub const KEYS: Program = Program::new("vltava keys",
+    "Names the keys with the most records and the most bytes in a topic or a partition.")
+    .examples(&[
+        ("Why a partition is large", "vltava keys -b localhost:9092 orders --partition 3"),
+        ("Which keys are busy now", "vltava keys -b localhost:9092 orders --last 100000"),
+    ])
+    .arguments("TOPIC", &[("TOPIC", "The topic to read.")])
+    .options(&[
+        OWN_CONNECTION,
+        ("Records", &[
+            opt("--partition NUMBER", "Read only this partition."),
+            opt("--last N", "Read a sample: only the newest N offsets of each partition."),
+        ]),
+        ("Report", &[
+            opt("--top N", "How many keys each list has, at most 100. (default: 10)"),
+            opt("--json", "Print the report as JSON, for programs."),
+        ]),
+    ])
+    .notes("The first line says whether the answer is exact, a sample or an estimate. It is an \
+            estimate beyond a million keys, and if records are masked for you. After Ctrl+C, the \
+            command reports on what it has read.\n\
+            Binary keys are shown in hexadecimal. Keys with a schema are decoded if the profile or \
+            the file of --command-config names a registry. PARTITION and LAST-OFFSET lead to the \
+            key's record that was read last.\n\
+            Exit codes: 0 if the chosen records were read, 1 if a request is refused, 2 if the \
+            command line is invalid, 3 if the cluster does not answer.");
+
 pub const TOPICS: Program = Program::new("vltava topics",
     "Manages topics and shows the state of their partitions.")
     .joptsimple()

@@ -1,14 +1,15 @@
 // The cluster's clients and what each costs; with a topic in the address, its writers and readers.
 
-import { h, heading, link, panel } from "./dom.js";
+import { h, heading, link, panel, redraw } from "./dom.js";
 import { bytes, number, time } from "./format.js";
+import { quotaLink } from "./links.js";
 import { live } from "./live.js";
 import { table } from "./table.js";
 
 /** @type {Column<Client>[]} */
 const WHO = [
-  { title: "User", value: (one) => one.user || "(others)" },
-  { title: "Client id", value: (one) => one.clientId },
+  { title: "User", value: (one) => one.user || "(others)", show: (one) => quotaLink(one.user || "(others)", { principal: one.user }) },
+  { title: "Client id", value: (one) => one.clientId, show: ({ user, clientId }) => quotaLink(clientId, { principal: user, clientId }) },
   { title: "Library", value: (one) => one.software },
   { title: "Address", value: (one) => one.address },
   { title: "Connections", value: (one) => one.connections, number: true },
@@ -29,6 +30,14 @@ const USES = [
   { title: "Last read", value: (one) => one.lastRead, show: (one) => (one.lastRead ? time(one.lastRead) : "") },
 ];
 
+let showsOwn = false;
+
+/** @param {Event & { target: HTMLInputElement }} event */
+function switchOwn(event) {
+  showsOwn = event.target.checked;
+  redraw(event);
+}
+
 /**
  * @param {string | undefined} topic
  * @param {Answers["clients"]} answer
@@ -38,7 +47,10 @@ function list(topic, { clients, since }) {
   const text = topic ? `Uses before ${time(since)} may be missing.` : "Thread is the brokers' work for a client, in percent of one thread.";
   const key = (/** @type {Client} */ one) => `${one.user} ${one.clientId} ${one.address}`;
   const label = topic ? "clients of the topic" : "clients";
-  return [h("p", { class: "faint" }, text), table({ label, columns, rows: clients, key, sort: topic ? 5 : 8, down: true, empty: "No client is known." })];
+  const rows = clients.filter((one) => topic || showsOwn || !one.isOwn);
+  const checkbox = h("input", { type: "checkbox", checked: showsOwn, onchange: switchOwn });
+  const tools = topic ? [] : [h("label", {}, checkbox, "Show the cluster's own connections")];
+  return [h("p", { class: "faint" }, text), table({ label, columns, rows, key, tools, sort: topic ? 5 : 8, down: true, empty: "No client is known." })];
 }
 
 /** @param {string[]} path */

@@ -4,6 +4,7 @@ import { call, changer } from "./api.js";
 import { action, ask } from "./dialog.js";
 import { fault, h, heading, keptInAddress, link, panel } from "./dom.js";
 import { count, number, preview as inOneLine, time, ZONE } from "./format.js";
+import { offsetLink } from "./links.js";
 import { composed, live } from "./live.js";
 import { entry } from "./samples.js";
 import { table } from "./table.js";
@@ -34,7 +35,7 @@ const AGAIN = [["none", "Leave them out"], ["uncertain", "Send the uncertain one
 
 /** @type {Column<LetterSample>[]} */
 const SAMPLE_COLUMNS = [
-  { title: "Original", value: (letter) => letter.origin },
+  { title: "Original", value: (letter) => letter.origin, show: originLink },
   { title: `Given up (${ZONE})`, value: (letter) => letter.timestamp, show: (letter) => time(letter.timestamp).slice(0, 19), number: true },
   { title: "Group", value: (letter) => letter.group, show: (letter) => h("span", { title: letter.reason }, letter.group) },
   { title: "State", value: (letter) => OUTCOMES[letter.outcome].name, show: (letter) => outcomeTag(letter.outcome) },
@@ -50,6 +51,12 @@ const SAMPLE_COLUMNS = [
 function textOf(letter, name) {
   const decoded = letter.decoded?.[name]?.schema;
   return decoded?.data ? inOneLine(decoded, "auto") : letter[name] ?? "–";
+}
+
+/** @param {LetterSample} letter whose origin is `TOPIC-PARTITION@OFFSET` */
+function originLink({ origin }) {
+  const [, topic, partition, offset] = origin.match(/^(.+)-(\d+)@(\d+)$/) ?? [];
+  return offsetLink({ topic, partition }, offset, origin);
 }
 
 /** @param {string} outcome */

@@ -57,7 +57,7 @@ export function to(...path) {
 
 /**
  * A short message that goes by itself.
- * @param {string} text
+ * @param {Child} text
  */
 export function note(text) {
   const shown = h("div", {}, text);

@@ -1,8 +1,9 @@
 // The history of the cluster, as far as the user may see it.
 
-import { h, heading, keptInAddress, panel, withCode } from "./dom.js";
+import { h, heading, keptInAddress, panel } from "./dom.js";
 import { Feed } from "./feed.js";
 import { time, ZONE } from "./format.js";
+import { withUser } from "./links.js";
 import { Part } from "./live.js";
 import { table } from "./table.js";
 import { integer, moment } from "./typed.js";
@@ -14,7 +15,7 @@ const COLUMNS = [
   // Events of one millisecond keep their order.
   { title: `Time (${ZONE})`, value: (event) => event.place, show: (event) => time(event.time).slice(0, 19) },
   { title: "Kind", value: (event) => event.kind, show: (event) => h("span", { class: "tag plain" }, event.kind) },
-  { title: "Event", value: (event) => event.text, show: (event) => h("span", { class: event.kind === "gap" && "warn" }, withCode(event.text)) },
+  { title: "Event", value: (event) => event.text, show: (event) => h("span", { class: event.kind === "gap" && "warn" }, withUser(event.text, event.user)) },
 ];
 
 /** @param {Texts} typed */

@@ -6,6 +6,7 @@ import { action, ask, warning } from "./dialog.js";
 import { card, h, heading, link, panel, to } from "./dom.js";
 import { count, number } from "./format.js";
 import { gapsColumn, gapsNotes } from "./lag.js";
+import { endLink, offsetLink, quotaLink } from "./links.js";
 import { composed, live } from "./live.js";
 import { entry, lagOf, levels } from "./samples.js";
 import { table } from "./table.js";
@@ -87,7 +88,7 @@ function topicLinks(names) {
 /** @param {ResetPlan} answer */
 function planned({ offsets, skipped }) {
   const rows = offsets.slice(0, LISTED_MAX).map((row) => h("tr", {}, h("td", {}, `${row.topic}-${row.partition}`),
-    h("td", { class: "number" }, number(row.old)), h("td", { class: "number" }, number(row.new))));
+    h("td", { class: "number" }, offsetLink(row, row.old)), h("td", { class: "number" }, offsetLink(row, row.new))));
   const titles = ["Partition", "Old offset", "New offset"].map((title) => h("th", { scope: "col" }, title));
   return [
     h("div", { class: "scroll" }, h("table", {}, h("thead", {}, h("tr", {}, titles)), h("tbody", {}, rows))),
@@ -143,12 +144,14 @@ function describe(group, also) {
   const isPartial = group.offsets.some((row) => row.lag === null);
   const topics = [...new Set(group.offsets.map((row) => row.topic))];
   const clients = new Map(group.members.map((member) => [member.id, member.client]));
+  /** @param {GroupOffset} row */
+  const clientOf = (row) => clients.get(/** @type {string} */ (row.member)) ?? "";
   /** @param {Member} member */
   const partitions = (member) => Object.entries(member.partitions).map(([topic, some]) => `${topic}: ${some.join(", ")}`).join("; ");
   /** @type {Column<Member>[]} */
   const members = [
     { title: "Member", value: (member) => member.id },
-    { title: "Client", value: (member) => member.client },
+    { title: "Client", value: (member) => member.client, show: ({ client }) => quotaLink(client, { clientId: client }) },
     { title: "Host", value: (member) => member.host },
     { title: "Partitions", value: partitions },
   ];
@@ -156,12 +159,12 @@ function describe(group, also) {
   const offsets = [
     { title: "Topic", value: (row) => row.topic, show: (row) => link(row.topic, "topics", row.topic) },
     { title: "Partition", value: (row) => row.partition, number: true },
-    { title: group.type === "share" ? "Start offset" : "Committed", value: (row) => row.committed, number: true, show: (row) => (row.committed === null ? "none" : number(row.committed)) },
-    { title: "Next offset", value: (row) => row.end, number: true, show: (row) => number(row.end) },
+    { title: group.type === "share" ? "Start offset" : "Committed", value: (row) => row.committed, number: true, show: (row) => (row.committed === null ? "none" : offsetLink(row, row.committed)) },
+    { title: "Next offset", value: (row) => row.end, number: true, show: (row) => endLink(row, row.end) },
     { title: "Lag", value: (row) => row.lag, number: true, show: (row) => number(row.lag) },
     { title: "Deleted unread", value: (row) => row.deleted, number: true,
       show: (row) => h("span", { class: (row.deleted ?? 0) > 0 && "bad" }, number(row.deleted)) },
-    { title: "Client", value: (row) => clients.get(/** @type {string} */ (row.member)) ?? "" },
+    { title: "Client", value: clientOf, show: (row) => quotaLink(clientOf(row), { clientId: clientOf(row) }) },
   ];
   return [
     h("div", { class: "bar" }, action("Reset offsets", () => reset(name, topics)), action("Delete", () => remove(name), { class: "danger" }),

@@ -3,13 +3,14 @@
 import { h, link, withCode } from "./dom.js";
 import { count, duration, number, sentence } from "./format.js";
 import { icon } from "./icons.js";
+import { withOffsets } from "./links.js";
 import { fullestTenants } from "./tenants.js";
 
 /** A mirror that is further behind is named, as by `vltava cluster status`. */
 const LAGGING_MS = 60_000;
 const LISTED_MAX = 20;
-/** The most topics that one condition names. */
-const NAMED_MAX = 3;
+/** The most lines that are folded under one cause. */
+const FOLDED_MAX = 100;
 
 /**
  * Something that is wrong or unknown.
@@ -17,6 +18,8 @@ const NAMED_MAX = 3;
  * @property {Level} level
  * @property {Child} words
  * @property {Child} [where] links to the places where the reader can act
+ * @property {string} [cause] conditions with the same cause are one line: the first of them, with the others folded under it
+ * @property {Finding[]} [findings] the partitions that suffer from it. Its words then only stand in for a missing first line
  */
 
 /** @typedef {"failing" | "degraded" | "notice"} Level */
@@ -44,6 +47,25 @@ const LACKS = [
   { state: "under min.insync.replicas", level: "failing", words: "with fewer replicas in sync than min.insync.replicas" },
   { state: "under-replicated", level: "degraded", words: "with too few replicas in sync" },
 ];
+
+/**
+ * The cause behind a node's condition, or behind the state of its replicas. A node that is away shows in several ways.
+ * @type {Record<string, string | undefined>}
+ */
+const CAUSES = {
+  "down": "away", "behind": "away", "unanswered": "away", "metadata-lags": "away", "offline": "logs", "logs-offline": "logs",
+  "disk-failed": "disk-failed", "disk-full": "disk-full", "disk-hangs": "disk-hangs",
+};
+
+/**
+ * What is wrong with a broker's replicas, for a reader who gets no condition that says so.
+ * @type {Record<string, string>}
+ */
+const OBSTACLES = {
+  "down": "does not serve", "behind": "is behind", "offline": "has replicas that are offline",
+  "disk-failed": "has a log directory that is offline", "disk-full": "has a full disk", "disk-hangs": "has a disk that does not answer",
+  "unelected": "waits for an election: see `vltava why leader`",
+};
 
 /** The page that tells more about a condition, by the beginning of the condition's code. */
 const PAGES_BY_CODE = [
@@ -78,6 +100,11 @@ function subjectLinks({ code, group, why }, topics) {
   return links;
 }
 
+/** @param {Trouble} trouble */
+function causeOf({ code, node }) {
+  return code === "no-controller" ? "quorum" : CAUSES[code] && `${CAUSES[code]} ${node}`;
+}
+
 /**
  * The conditions that nodes report. What several nodes report is said once.
  * @param {Health} report
@@ -91,7 +118,10 @@ function nodeConditions({ troubles, brokers }, topics) {
 
   /** @type {Map<string, Trouble[]>} */
   const byText = new Map();
-  for (const trouble of troubles) byText.set(trouble.why, [...(byText.get(trouble.why) ?? []), trouble]);
+  for (const trouble of troubles) {
+    const text = `${causeOf(trouble)} ${trouble.why}`;
+    byText.set(text, [...(byText.get(text) ?? []), trouble]);
+  }
 
   return [...byText.values()].map((reports) => {
     const [{ code, severity, why }] = reports;
@@ -99,47 +129,55 @@ function nodeConditions({ troubles, brokers }, topics) {
     const where = subjectLinks(reports[0], topics);
 
     // For a group or a tenant, it does not matter which node has noticed.
-    if (/^(group|tenant)-/.test(code)) return { level, words: withCode(sentence(why)), where };
+    if (/^(group|tenant)-/.test(code)) return { level, words: withOffsets(sentence(why)), where };
     const nodes = reports.flatMap((trouble, index) => [index > 0 && ", ", nodeLink(trouble)]);
-    return { level, words: [nodes, withCode(`: ${why}.`)], where };
+    return { level, words: [nodes, withOffsets(`: ${why}.`)], where, cause: causeOf(reports[0]) };
   });
 }
 
 /**
- * The conditions of the quorum, the brokers and the partitions, and what could not be seen.
+ * The conditions of the quorum and the brokers.
  * @param {Health} report
  */
 function clusterConditions(report) {
   /** @type {Condition[]} */
   const found = [];
-  if (report.lacksController) found.push({ level: "failing", words: "The controllers have no leader." });
-  for (const { id, silent } of report.quorum?.voters ?? []) {
-    if (silent) found.push({ level: "degraded", words: [link(`Controller ${id}`, "brokers"), " is silent."] });
-  }
+  if (report.lacksController) found.push({ level: "failing", words: "The controllers have no leader.", cause: "quorum" });
   for (const { id, serves } of report.brokers) {
-    if (!serves) found.push({ level: "degraded", words: [link(`Broker ${id}`, "brokers", id), " does not serve."] });
+    if (!serves) found.push({ level: "degraded", words: [link(`Broker ${id}`, "brokers", id), " does not serve."], cause: `away ${id}` });
   }
-
-  for (const { state, level, words } of LACKS) {
-    // One stopped broker is one condition, however many topics it has.
-    /** @type {Map<string, string[]>} */
-    const topicsByCause = new Map();
-    for (const { topic, why } of report.findings.filter((finding) => finding.state === state)) {
-      const topics = topicsByCause.get(why) ?? [];
-      topics.push(topic);
-      topicsByCause.set(why, topics);
-    }
-    for (const [why, topics] of topicsByCause) {
-      const names = [...new Set(topics)];
-      const links = names.slice(0, NAMED_MAX).map((name, at) => [at > 0 && ", ", link(name, "topics", name, "partitions")]);
-      const rest = names.length > NAMED_MAX && ` and ${count(names.length - NAMED_MAX, "more topic")}`;
-      const verb = names.length === 1 ? "has" : "have";
-      found.push({ level, words: [links, rest, ` ${verb} ${count(topics.length, "partition")} ${words}: ${why}.`] });
-    }
+  for (const { id, silent } of report.quorum?.voters ?? []) {
+    if (silent) found.push({ level: "degraded", words: [link(`Controller ${id}`, "brokers"), " is silent."], cause: `away ${id}` });
   }
-
-  for (const why of report.unknown) found.push({ level: "degraded", words: `Unknown: ${why}.` });
   return found;
+}
+
+/**
+ * One condition for each cause of unhealthy partitions, however many topics they belong to.
+ * @param {Health} report
+ */
+function partitionConditions({ findings }) {
+  /** @type {Map<string, Required<Omit<Condition, "where">>>} */
+  const byCause = new Map();
+  /**
+   * @param {Finding} finding
+   * @param {string} cause
+   * @param {() => Child} words
+   */
+  function add(finding, cause, words) {
+    const condition = byCause.get(cause) ?? { level: "degraded", words: words(), cause, findings: [] };
+    if (LACKS.find(({ state }) => state === finding.state)?.level === "failing") condition.level = "failing";
+    condition.findings.push(finding);
+    byCause.set(cause, condition);
+  }
+
+  for (const finding of findings) {
+    if (finding.causes.length === 0) add(finding, finding.why, () => sentence(finding.why));
+    for (const { broker, kind } of finding.causes) {
+      add(finding, `${CAUSES[kind] ?? kind} ${broker}`, () => [link(`Broker ${broker}`, "brokers", broker), withCode(` ${OBSTACLES[kind]}.`)]);
+    }
+  }
+  return [...byCause.values()];
 }
 
 /**
@@ -150,17 +188,19 @@ function clusterConditions(report) {
  */
 function mirrorConditions({ name, copier, topics }) {
   const live = topics.filter((topic) => topic.phase !== "stopped");
+  /** @type {{ text: string, cause?: string }[]} */
   const texts = [];
   for (const { topic, phase, partitions } of live) {
     const failed = partitions.find((partition) => partition.state === "FAILED");
     const behindMs = partitions.reduce((most, partition) => Math.max(most, Number(partition.lagMs)), 0);
-    if (failed) texts.push(`${topic}-${failed.partition} has failed. ${failed.problem ?? ""}`);
-    else if (behindMs >= LAGGING_MS && phase !== "paused") texts.push(`${topic} is ${duration(behindMs)} behind.`);
+    if (failed) texts.push({ text: `${topic}-${failed.partition} has failed. ${failed.problem ?? ""}`, cause: `failed ${failed.problem}` });
+    else if (behindMs >= LAGGING_MS && phase !== "paused") texts.push({ text: `${topic} is ${duration(behindMs)} behind.`, cause: "behind" });
   }
 
   const failing = live.length > 0 && copier.parts?.find((round) => round.problem);
-  if (failing) texts.push(`its sync fails for ${failing.part}. ${failing.problem}`);
-  return texts.map((text) => ({ level: "notice", words: [link(`Mirror ${name}`, "mirrors"), ": ", withCode(text)] }));
+  if (failing) texts.push({ text: `its sync fails for ${failing.part}. ${failing.problem}` });
+  return texts.map(({ text, cause }) =>
+    ({ level: "notice", words: [link(`Mirror ${name}`, "mirrors"), ": ", withCode(text)], cause: cause && `mirror ${name} ${cause}` }));
 }
 
 /**
@@ -179,27 +219,85 @@ function tenantConditions(tenants, troubles) {
   }));
 }
 
-/** @param {Condition} condition */
-function listItem({ level, words, where }) {
-  return h("li", { class: `${COLOURS[level]} ${level}` },
-    icon(COLOURS[level]), h("span", { class: "words" }, words), h("span", { class: "where" }, where));
+/**
+ * Sorts `items` into lists by their `key`. Both keep their order.
+ * @template Item
+ * @param {Item[]} items
+ * @param {(item: Item) => unknown} key
+ */
+function grouped(items, key) {
+  /** @type {Map<unknown, Item[]>} */
+  const lists = new Map();
+  for (const item of items) {
+    const list = lists.get(key(item)) ?? [];
+    list.push(item);
+    lists.set(key(item), list);
+  }
+  return [...lists.values()];
 }
 
 /**
- * The panel with the verdict and all conditions, the worst first.
+ * Such as "2 partitions without a leader, 9 partitions with too few replicas in sync".
+ * @param {Finding[]} findings
+ */
+function lacking(findings) {
+  const parts = LACKS.map(({ state, words }) => ({ words, length: findings.filter((finding) => finding.state === state).length }));
+  return parts.filter(({ length }) => length > 0).map(({ words, length }) => `${count(length, "partition")} ${words}`).join(", ");
+}
+
+/**
+ * What else follows from the cause of a line: further conditions, and the topics, the worst first.
+ * @param {Condition[]} conditions all with that cause
+ */
+function consequences(conditions) {
+  const others = conditions.slice(1).filter(({ findings }) => !findings);
+  const findings = conditions.flatMap((condition) => condition.findings ?? []);
+  const topics = grouped(LACKS.flatMap(({ state }) => findings.filter((finding) => finding.state === state)), ({ topic }) => topic);
+  const length = others.length + topics.length;
+  if (length === 0) return null;
+
+  const lines = [
+    ...others.map(({ words }) => words),
+    ...topics.slice(0, FOLDED_MAX).map((some) => [link(some[0].topic, "topics", some[0].topic, "partitions"), `: ${lacking(some)}`]),
+  ].slice(0, FOLDED_MAX);
+  const summary = topics.length > 0 ? `${count(topics.length, "topic")}: ${lacking(findings)}` : `And ${number(length)} more`;
+  return h("details", { class: "folded" }, h("summary", {}, summary), lines.map((line) => h("div", {}, line)),
+    length > lines.length && h("div", { class: "faint" }, `and ${number(length - lines.length)} more`));
+}
+
+/** @param {Condition[]} conditions */
+function worstLevel(conditions) {
+  const levels = /** @type {Level[]} */ (Object.keys(COLOURS));
+  return levels.find((level) => conditions.some((condition) => condition.level === level)) ?? "notice";
+}
+
+/** @param {Condition[]} conditions all with one cause */
+function listItem(conditions) {
+  const [{ words, where, cause }] = conditions;
+  const level = worstLevel(conditions);
+  return h("li", { class: `${COLOURS[level]} ${level}`, key: cause, "data-away": cause?.startsWith("away ") },
+    icon(COLOURS[level]), h("span", { class: "words" }, words), h("span", { class: "where" }, where), consequences(conditions));
+}
+
+/**
+ * The panel with the verdict and a line for each cause, the worst first.
  * @param {Health} report
  * @param {Also} also
  */
 export function healthPanel(report, also) {
   const topics = new Set(also("the topics", "topics")?.topics.map((topic) => topic.name));
   const mirrors = also("the mirrors", "mirrors")?.mirrors ?? [];
-  const all = [
+  /** @type {Condition[]} */
+  const conditions = [
     ...tenantConditions(fullestTenants(also("the tenants", "tenants")), report.troubles),
-    ...nodeConditions(report, topics),
     ...clusterConditions(report),
+    ...nodeConditions(report, topics),
+    ...partitionConditions(report),
+    ...report.unknown.map((why) => ({ level: /** @type {const} */ ("degraded"), words: `Unknown: ${why}.` })),
     ...mirrors.flatMap(mirrorConditions),
   ];
-  const worstFirst = Object.keys(COLOURS).flatMap((level) => all.filter((condition) => condition.level === level));
+  const all = grouped(conditions, (condition) => condition.cause ?? condition);
+  const worstFirst = Object.keys(COLOURS).flatMap((level) => all.filter((same) => worstLevel(same) === level));
 
   // The verdict `well` allows warnings, but the headline must not call the cluster healthy above them.
   const { state } = report;

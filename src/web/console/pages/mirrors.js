@@ -3,6 +3,7 @@
 import { action, ask } from "./dialog.js";
 import { h, heading, link, panel } from "./dom.js";
 import { duration, number, sentence, time } from "./format.js";
+import { endLink, offsetLink } from "./links.js";
 import { live } from "./live.js";
 import { table } from "./table.js";
 
@@ -76,10 +77,10 @@ function states(topic) {
  */
 function remark(one) {
   if (one.state !== "STOPPED") return one.problem ?? (one.leader === null ? "Its leader does not answer." : "");
-  if (one.inOrder) return `Stopped gracefully at offset ${number(one.stoppedAt)}.`;
+  if (one.inOrder) return ["Stopped gracefully at offset ", offsetLink(one, one.stoppedAt), "."];
   const lost = one.sourceEnd === null ? 0n : BigInt(one.sourceEnd) - BigInt(one.stoppedAt);
   const loss = one.sourceEnd === null ? "The loss is unknown" : `Known to be lost: ${number(lost > 0 ? lost : 0)}; later records of the source are unknown`;
-  return `Failed over at offset ${number(one.stoppedAt)}. ${loss}. Transactions that were open there are aborted.`;
+  return ["Failed over at offset ", offsetLink(one, one.stoppedAt), `. ${loss}. Transactions that were open there are aborted.`];
 }
 
 /**
@@ -116,10 +117,10 @@ function mirror({ name, source, copier, topics }) {
     { title: "Partition", value: (one) => `${one.topic}-${one.partition}` },
     { title: "State", value: (one) => one.state },
     { title: "Source's end", value: (one) => one.sourceEnd, number: true },
-    { title: "End", value: (one) => one.end, number: true },
+    { title: "End", value: (one) => one.end, show: (one) => endLink(one, one.end), number: true },
     { title: "Lag", value: (one) => one.lag, number: true },
     { title: "Behind by", value: (one) => one.lagMs, show: (one) => span(one.lagMs), number: true },
-    { title: "Note", value: remark },
+    { title: "Note", value: (one) => h("span", {}, remark(one)).textContent, show: remark },
   ];
   const partitions = topics.flatMap(({ topic, inOrder, partitions }) => partitions.map((one) => ({ ...one, topic, inOrder })));
   return panel(name,

@@ -90,6 +90,8 @@ function patchNode(shown, drawn) {
   }
   if (shown.hasAttribute("data-still")) return;
 
+  // What the reader has unfolded stays so, unless the page itself keeps track of that.
+  if (shown.matches("details") && !listeners.includes("ontoggle")) drawn.toggleAttribute("open", shown.hasAttribute("open"));
   for (const name of shown.getAttributeNames()) {
     if (!drawn.hasAttribute(name)) shown.removeAttribute(name);
   }

@@ -3,6 +3,7 @@
 import { RESOURCES, noAcls, patternName, principalLink } from "./acls.js";
 import { h, panel, to } from "./dom.js";
 import { Feed } from "./feed.js";
+import { quotaLink } from "./links.js";
 import { built, Part } from "./live.js";
 import { table } from "./table.js";
 
@@ -85,6 +86,7 @@ function answer(found) {
     h("p", {}, "Groups: ", listed(found.groups.map((one) => principalLink(`Group:${one}`)))),
     found.hasUnknownGroups && h("p", { class: "callout warn" }, "The directory spells this name differently, so the denials of all groups apply."),
     h("p", {}, "Roles: ", listed(roles)),
+    found.principal.startsWith("User:") && h("p", {}, quotaLink("Quotas of this user", { principal: found.principal })),
     !host && found.hosts.length > 0 && h("p", { class: "callout warn" }, `Some ACLs apply only from ${found.hosts.join(", ")}. Name a host to count them.`));
   return [facts, resourceType ? operations(found.resources[0]) : !found.isSuperUser && resources(found)];
 }

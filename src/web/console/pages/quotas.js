@@ -1,7 +1,7 @@
 // The quotas of users, client ids and IP addresses.
 
 import { action, ask } from "./dialog.js";
-import { heading, link, panel } from "./dom.js";
+import { h, heading, link, panel } from "./dom.js";
 import { bytes, number } from "./format.js";
 import { live } from "./live.js";
 import { table } from "./table.js";
@@ -57,13 +57,14 @@ function typedEntity(typed) {
 /**
  * Asks for the values of `quota`, or for a new entity and its values. Only changed values are sent.
  * @param {Quota | null} quota
+ * @param {Texts} names those that a new entity has at first, by type
  */
-function edit(quota) {
+function edit(quota, names = {}) {
   const isForAddress = quota !== null && "ip" in quota.entity;
   const offered = quota ? QUOTAS.filter(({ key }) => (key === "connection_creation_rate") === isForAddress) : QUOTAS;
   const present = (/** @type {string} */ key) => String(quota?.values[key] ?? "");
   const fields = [
-    ...(quota ? [] : ENTITY_TYPES.map(({ type, title }) => ({ name: type, label: title, placeholder: `a name, or ${DEFAULT} for each one` }))),
+    ...(quota ? [] : ENTITY_TYPES.map(({ type, title }) => ({ name: type, label: title, value: names[type], placeholder: `a name, or ${DEFAULT} for each one` }))),
     ...offered.map(({ key, title, hint }) => ({ name: key, label: title, hint, value: present(key), placeholder: "no limit" })),
   ];
 
@@ -92,8 +93,8 @@ function remove(quota) {
   });
 }
 
-/** @param {Answers["quotas"]} answer */
-function list({ quotas }) {
+/** The columns of a table of quotas. */
+function quotaColumns() {
   /** @param {Quota} quota */
   const actions = (quota) => [
     action("Change", () => edit(quota), { "aria-label": `Change the quotas of ${entityName(quota)}` }), " ",
@@ -112,11 +113,55 @@ function list({ quotas }) {
     ...valueColumns,
     { title: "", show: actions },
   ];
-  return table({ label: "quotas", columns, rows: quotas, empty: "There are no quotas." });
+  return columns;
+}
+
+/** @param {Answers["quotas"]} answer */
+function list({ quotas }) {
+  return table({ label: "quotas", columns: quotaColumns(), rows: quotas, empty: "There are no quotas." });
+}
+
+/**
+ * The place of a quota in Kafka's order: the user decides before the client id, and a name before the default.
+ * @param {Quota} quota
+ */
+function precedence({ entity }) {
+  const rank = (/** @type {string} */ type) => (type in entity ? Number(entity[type] === null) : 2);
+  return 3 * rank("user") + rank("client-id");
+}
+
+/**
+ * The quotas that may apply to a client, of which the user, the client id or both are known.
+ * @param {Texts} names by type of entity
+ * @param {Answers["quotas"]} answer
+ */
+function applying(names, { quotas }) {
+  /** @param {Quota} quota */
+  const fits = ({ entity }) => !("ip" in entity) && Object.entries(names).every(([type, name]) => (entity[type] ?? name) === name);
+  const rows = quotas.filter(fits).sort((a, b) => precedence(a) - precedence(b));
+  /** @type {Column<Quota>} */
+  const order = { title: "Order", value: (quota) => rows.indexOf(quota) + 1, number: true };
+  const [name, ...rest] = quotaColumns();
+
+  const tools = ENTITY_TYPES.filter(({ type }) => type in names).map(({ type, title }) => {
+    const own = rows.find(({ entity }) => Object.keys(entity).length === 1 && entity[type] === names[type]);
+    return action(`Limit this ${title.toLowerCase()}`, () => edit(own ?? null, { [type]: names[type] }));
+  });
+  return [
+    table({ label: "quotas that apply", columns: [name, order, ...rest], rows, tools, sort: 1, empty: "No quota applies." }),
+    rows.length > 1 && h("p", { class: "faint" }, "Each limit comes from the first quota in this order that has it and fits the client."),
+  ];
 }
 
 export function show() {
   const text = ["Brokers slow down a client that exceeds its rate. ", link("Clients", "clients"), " shows who is throttled."];
   const actions = action("Add a quota", () => edit(null), { class: "main" });
-  return [heading("Quotas", { text, actions }), panel("", live("quotas", {}, list))];
+  const given = [...new URLSearchParams(location.hash.split("?")[1])];
+  const names = Object.fromEntries(given.filter(([type]) => type === "user" || type === "client-id"));
+  const client = entityName({ entity: names, values: {} });
+  return [
+    heading("Quotas", { text, actions }),
+    client && panel(client, live("quotas", {}, (answer) => applying(names, answer))),
+    panel(client && "All quotas", live("quotas", {}, list)),
+  ];
 }

@@ -3,6 +3,7 @@
 import { aclTable, noAcls, principalLink } from "./acls.js";
 import { action, ask } from "./dialog.js";
 import { heading, panel, tabs } from "./dom.js";
+import { quotaLink } from "./links.js";
 import { live } from "./live.js";
 import { permissions } from "./permissions.js";
 import { principals } from "./roles.js";
@@ -50,6 +51,7 @@ function users({ users }) {
   /** @type {Column<Credentials>[]} */
   const columns = [
     { title: "User", value: (row) => row.user, show: (row) => principalLink(`User:${row.user}`) },
+    { title: "Limits", show: (row) => quotaLink("Quotas", { principal: `User:${row.user}` }) },
     { title: "Mechanism", value: (row) => row.mechanism },
     { title: "", show: actions },
   ];

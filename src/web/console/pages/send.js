@@ -3,15 +3,20 @@
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
 import { schemaType } from "./format.js";
+import { offsetLink } from "./links.js";
 import { pairs } from "./typed.js";
 
 const TOMBSTONE = "Null: a tombstone";
 /** So many schemas of the listed records are offered. */
 const LISTED_MAX = 10;
 
-/** @param {Changes["message-send"]} sent */
-function done({ partition, offset }) {
-  return `The record has offset ${offset} in partition ${partition}.`;
+/**
+ * The note after a record was sent.
+ * @param {string} topic
+ */
+function doneIn(topic) {
+  return (/** @type {Changes["message-send"]} */ { partition, offset }) =>
+    ["The record has offset ", offsetLink({ topic, partition }, offset, String(offset)), ` in partition ${partition}.`];
 }
 
 /**
@@ -99,7 +104,7 @@ export async function send(topic, records) {
       key: typed.key || null, keyAs: keys.encoding(typed), value: isTombstone ? null : typed.value, valueAs: values.encoding(typed),
     });
   };
-  return ask({ title: "Send a record", fields, submit: "Send", run, done });
+  return ask({ title: "Send a record", fields, submit: "Send", run, done: doneIn(topic) });
 }
 
 /**
@@ -115,7 +120,7 @@ export function sendAgain(topic, { partition, offset, timestamp, transaction }, 
     ? `Partition ${partition} gets a record with the key of offset ${offset} and no value. In a compacted topic, this deletes the key's records.`
     : `Partition ${partition} gets a record with the same key, value and headers as offset ${offset}, and the present time.${outside}`;
   return ask({
-    title: tombstone ? "Send a tombstone" : "Send the record again", text, submit: "Send", danger: tombstone, done,
+    title: tombstone ? "Send a tombstone" : "Send the record again", text, submit: "Send", danger: tombstone, done: doneIn(topic),
     run: (_, change) => change("message-send-again", { topic, partition, offset, timestamp, tombstone }),
   });
 }

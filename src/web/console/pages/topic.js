@@ -1,19 +1,21 @@
-// One topic: its records, partitions, consumers, settings and masked fields.
+// One topic: its records, partitions, keys, consumers, settings and masked fields.
 
 import { call } from "./api.js";
 import { chart } from "./chart.js";
 import { action, ask } from "./dialog.js";
 import { h, heading, link, panel, tabs, to } from "./dom.js";
 import { count, difference, duration, inUnits, number } from "./format.js";
+import { keys } from "./keys.js";
 import { gapsColumn } from "./lag.js";
 import { composed, live } from "./live.js";
 import { messages } from "./messages.js";
+import { partitions as partitionTable } from "./partitions.js";
 import { entry, rates } from "./samples.js";
 import { settings } from "./settings.js";
 import { table } from "./table.js";
 import { fullestTenants, fullTenantNotice, fullTenantOf } from "./tenants.js";
 
-const TABS = [["messages", "Records"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["settings", "Settings"], ["masks", "Masks"]];
+const TABS = [["messages", "Records"], ["partitions", "Partitions"], ["keys", "Keys"], ["consumers", "Consumers"], ["settings", "Settings"], ["masks", "Masks"]];
 
 /**
  * The topic's size and retention, and whether it refuses records because its tenant is full.
@@ -59,27 +61,6 @@ async function confirmed(name, question, work) {
       return work(change);
     },
   });
-}
-
-/** @param {Answers["topic"]} topic */
-function partitions(topic) {
-  /**
-   * @param {number[]} ids
-   * @param {number[]} present
-   */
-  const nodes = (ids, present) => ids.map((id, at) => [at > 0 && ", ", h("span", { class: !present.includes(id) && "bad" }, id)]);
-  /** @type {Column<Partition>[]} */
-  const columns = [
-    { title: "Partition", value: (one) => one.partition, number: true },
-    { title: "Leader", value: (one) => one.leader, number: true,
-      show: (one) => (one.leader < 0 ? h("span", { class: "bad" }, "none") : String(one.leader)) },
-    { title: "Replicas", value: (one) => one.replicas.join(), show: (one) => nodes(one.replicas, one.inSync) },
-    { title: "In sync", value: (one) => one.inSync.length, show: (one) => one.inSync.join(", ") },
-    { title: "First offset", value: (one) => one.begin, number: true },
-    { title: "Next offset", value: (one) => one.end, number: true },
-    { title: "Offsets", value: (one) => difference(one.end, one.begin), number: true },
-  ];
-  return [table({ label: `partitions of ${topic.name}`, columns, rows: topic.partitions }), h("p", { class: "faint" }, "Topic id ", h("code", {}, topic.id))];
 }
 
 /**
@@ -150,8 +131,11 @@ async function remove(name) {
   if (await confirmed(name, question, (change) => change("topic-delete", { topic: name, id }))) location.hash = to("topics");
 }
 
-/** @param {string[]} path */
-export function show([name, asked]) {
+/**
+ * @param {string[]} path
+ * @param {AbortSignal} signal
+ */
+export function show([name, asked], signal) {
   const tab = TABS.some(([known]) => known === asked) ? asked : "messages";
   const actions = [
     link("Writers and readers", "clients", name),
@@ -162,7 +146,7 @@ export function show([name, asked]) {
   /** @type {Record<string, () => Child>} */
   const parts = {
     messages: () => messages(name),
-    partitions: () => live("topic", { topic: name }, partitions),
+    partitions: () => partitionTable(name),
     consumers: () => live("counters", {}, (counters) => consumers(name, counters)),
     settings: () => settings("topic", name),
     masks: () => live("masks", { topic: name }, (answer) => masks(name, answer)),
@@ -173,7 +157,7 @@ export function show([name, asked]) {
     heading(name, { above: link("Topics", "topics"), actions }),
     composed((also) => summary(name, also)),
     tabs(TABS, tab, "topics", name),
-    panel("", parts[tab]()),
+    tab === "keys" ? keys(name, signal) : panel("", parts[tab]()),
     (tab === "partitions" || tab === "consumers") && composed(plot),
   ];
 }

@@ -110,8 +110,11 @@ function list({ topics }, also) {
   return table({ label: "topics", columns, rows, onPage, tools, empty: "There are no topics that you may see." });
 }
 
-/** @param {string[]} path */
-export function show(path) {
-  if (path[0]) return showTopic(path);
+/**
+ * @param {string[]} path
+ * @param {AbortSignal} signal
+ */
+export function show(path, signal) {
+  if (path[0]) return showTopic(path, signal);
   return [heading("Topics", { actions: action("Create a topic", create, { class: "main" }) }), panel("", live("topics", {}, list))];
 }

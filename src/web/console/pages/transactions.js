@@ -3,6 +3,7 @@
 import { action, ask } from "./dialog.js";
 import { h, heading, link, panel } from "./dom.js";
 import { duration, time } from "./format.js";
+import { offsetLink } from "./links.js";
 import { live } from "./live.js";
 import { table } from "./table.js";
 
@@ -37,7 +38,7 @@ function list({ open, unchecked }) {
     { title: "State", value: (one) => (one.hangs ? "hangs" : "open"), show: state },
     { title: "Transactional id", value: (one) => one.transactionalId ?? "unknown" },
     { title: "Producer", value: (one) => one.producerId, show: (one) => String(one.producerId), number: true },
-    { title: "Since offset", value: (one) => one.startOffset, number: true },
+    { title: "Since offset", value: (one) => one.startOffset, show: (one) => offsetLink(one, one.startOffset), number: true },
     { title: "Last record", value: age, show: (one) => (age(one) < 0 ? time(one.lastTimestamp) : `${duration(age(one))} ago`), number: true },
     { title: "", show: (one) => stop(one) || "" },
   ];

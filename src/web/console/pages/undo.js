@@ -4,6 +4,7 @@ import { call } from "./api.js";
 import { action, ask, warning } from "./dialog.js";
 import { h, heading, panel } from "./dom.js";
 import { duration, sentence, time } from "./format.js";
+import { quotaLink } from "./links.js";
 import { live } from "./live.js";
 import { table } from "./table.js";
 
@@ -33,7 +34,7 @@ function list({ acts, notes, windowMs }) {
   /** @type {Column<Act>[]} */
   const columns = [
     { title: "Time", value: (act) => -act.time, show: (act) => time(act.time) },
-    { title: "Who", value: (act) => act.who },
+    { title: "Who", value: (act) => act.who, show: ({ who }) => quotaLink(who, { principal: who }) },
     { title: "What", value: (act) => act.what },
     { title: "State", value: (act) => act.remark ?? "can be undone" },
     { title: "", show: (act) => (act.remark?.startsWith("cannot") ? "" : button(act)) },

@@ -1,6 +1,7 @@
 // Why a group is behind: the answer of `vltava why lag`.
 
-import { h, panel, withCode } from "./dom.js";
+import { h, panel } from "./dom.js";
+import { withOffsets } from "./links.js";
 
 const LINES_MAX = 5;
 
@@ -13,7 +14,7 @@ export function explanation(why) {
    * @param {string} title
    * @param {string[]} all
    */
-  const lines = (title, all) => all.slice(0, LINES_MAX).map((line) => h("li", {}, h("span", { class: "faint" }, `${title}: `), withCode(line)));
+  const lines = (title, all) => all.slice(0, LINES_MAX).map((line) => h("li", {}, h("span", { class: "faint" }, `${title}: `), withOffsets(line)));
   return why.causes.length > 0 && panel("Why it is behind", h("div", { class: "why" },
     why.causes.map(({ cause, evidence, next }) =>
       [h("strong", { class: "warn" }, cause), h("ul", {}, lines("Seen", evidence), lines("Next", next))]),

@@ -1,7 +1,9 @@
 """Acts on topics: their partitions, settings, keys and records."""
 
+import json
 import re
 import time
+from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -9,9 +11,12 @@ from functools import partial
 from confluent_kafka import KafkaException, Producer
 
 from drills.life.desk import NotNow
+from drills.life.ledger import KEYS
 from drills.life.operators import Operator, Outcome, act
+from drills.life.patience import Patience
 from drills.life.plan import KINDS, RACKS, TopicPlan
 from drills.life.records import value
+from drills.life.rules import Finding, Rule, refuse
 
 PARTITIONS_MAX = 8
 SHORT_RETENTION_MS = 60_000
@@ -133,6 +138,33 @@ def shorten_retention(operator: Operator) -> None:
         operator.remember(topic, "shortened")
         world.desk.chores[matter] = partial(world.main.insist, *command, "--delete-config", "retention.ms")
         operator.give(*command, "--add-config", f"retention.ms={SHORT_RETENTION_MS}")
+
+
+@act("keys", is_ordinary=True)
+def count_keys(operator: Operator) -> None:
+    """The keys' records must add up, and an answer that is called exact must have each record that is still kept."""
+    world, topic = operator.world, operator.topic()
+    with world.desk.claim(f"what undo keeps of {topic.name}"):
+        harm_before = world.harm.ended
+        with world.clients.ledger(topic) as ledger:
+            promised = ledger.promised()
+        said = world.main.tool("keys", topic.name, "--top", KEYS, "--json", seconds=Patience.brief() / 2)
+    if not said.is_done:
+        return
+
+    report = json.loads(said.text.splitlines()[0])
+    counts = Counter({int(row["key"]): row["records"] for row in report["byRecords"]})
+    if counts.total() + report["aborted"]["records"] != report["total"]["records"]:
+        raise Finding(Rule.FALSE_WORD, "vltava keys", f"the records of {topic.name} do not add up: {report}")
+
+    # A broker that is cut off, or a cluster whose writers have moved, may not know the newest records.
+    is_current = world.harm.begun == harm_before and not topic.may_be_mirrored
+    if report["accuracy"] == "exact" and is_current and "compacted" not in topic.kinds:
+        # Each topic begins with two partitions. The broker that was asked may not know a later one yet.
+        known = {0, 1, *map(int, report["partitions"])}
+        with world.clients.ledger(topic) as ledger:
+            kept = Counter(it.number % KEYS for it in promised if it.partition in known and ledger.is_kept(it))
+        refuse(Rule.FALSE_WORD, "vltava keys", (kept - counts).items())
 
 
 def use_briefly(operator: Operator, name: str, create: Callable[[], Outcome]) -> None:
