@@ -68,7 +68,8 @@ fn a_closed_log_stays_closed_until_it_is_read_or_written() {
         assert_eq!(open(&node), [false; 3]);
         assert_eq!(first_since(&node, 0, 2).await, (0, 0));
         assert_eq!(first_since(&node, 0, 1).await, (0, -1));
-        assert_eq!(open(&node), [false, true, true]);
+        // A log that has never had a record has nothing to search.
+        assert_eq!(open(&node), [false, false, true]);
         node.stop().await;
         // If the stop had opened a log, it would not have been closed cleanly, and this mark would be missing.
         assert!(files.read(&Path::new("/data").join(CLEAN_SHUTDOWN)).is_ok());
