@@ -18,6 +18,7 @@ use crate::events::likeness::are_equivalent;
 use crate::failure::{Failure, Result};
 use crate::outbox::is_foreign;
 use vltava_client::admin::{settings, topics};
+use vltava_client::connection::Purpose;
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{self, EARLIEST, LATEST};
 use vltava_client::partition::{Target, missing};
@@ -92,6 +93,8 @@ impl Destination {
         let client_id = format!("vltava-capture-{name}");
         let settings = Settings {
             client_id: client_id.clone(),
+            // A capture reads only what it has written, to check it or to find its position.
+            purpose: Purpose::Look,
             connect_timeout_ms: 4_000,
             request_timeout_ms: 25_000,
             route: context.schemas.route.clone(),

@@ -72,6 +72,7 @@ the server
   events                           show what has happened in a cluster, when, and who did it
   clients                          list the clients by what they cost, or the writers and readers of a topic
   keys TOPIC                       name the keys with the most records and bytes in a topic or a partition
+  topic-usage                      find the topics that nobody uses: sizes, last writes and reads, and groups
   tenants                          show the disk space and the partitions of each tenant, beside its limits
   export, plan, apply              keep topics, users, ACLs, quotas, rules, links and captures in files
   tables                           list the Iceberg tables of topics, with their lag

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::connection::{Connection, Settings};
+use crate::connection::{Connection, Purpose, Settings};
 use crate::controllers;
 use crate::failure::ClientError;
 use vltava_network::sasl::{Login, Mechanism};
@@ -186,6 +186,12 @@ impl Cluster {
     /// Calls `report` for nodes that cannot be reached.
     pub fn reporting_unreachable(self, report: ReportUnreachable) -> Self {
         Self { report_unreachable: Some(report), ..self }
+    }
+
+    /// Sets why the connections that are opened from now on fetch records.
+    pub const fn with_purpose(mut self, purpose: Purpose) -> Self {
+        self.settings.purpose = purpose;
+        self
     }
 
     /// Sets the deadline for retries. With zero, nothing is retried.

@@ -24,6 +24,7 @@ use crate::security::Route;
 use crate::traffic::Traffic;
 use vltava_network::transport::{Buffers, Handle, ReadHalf, WriteHalf};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::exchange::{self, LENGTH_BYTES};
 use vltava_protocol::wire::message::{Message, Request};
@@ -38,6 +39,15 @@ const LARGE_BYTES: Range<usize> = 128 << 10..16 << 20;
 /// How long a large buffer is kept for the next response.
 const LARGE_BUFFER_LIFETIME: Duration = Duration::from_secs(1);
 
+/// Why a client fetches records. A broker of Vltava notes only work as the use of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// An application, a mirror or a table depends on the records.
+    Work,
+    /// A person or a check looks at them.
+    Look,
+}
+
 /// The settings of a connection.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -45,6 +55,8 @@ pub struct Settings {
     pub client_id: String,
     /// The name of this software (KIP-511).
     pub client_software_name: &'static str,
+    /// Why the client fetches records.
+    pub purpose: Purpose,
     /// The time limit of the connection attempt, in milliseconds.
     pub connect_timeout_ms: u64,
     /// The time limit of a response, in milliseconds.
@@ -70,6 +82,7 @@ impl Default for Settings {
         Self {
             client_id: "vltava".to_owned(),
             client_software_name: crate::identity::SOFTWARE,
+            purpose: Purpose::Work,
             connect_timeout_ms: 10_000,
             request_timeout_ms: 30_000,
             in_flight_max: 5,
@@ -216,11 +229,14 @@ impl Connection {
     /// Asks for the first and the last version of each API. A node that does not know this client's
     /// ApiVersions is asked again in version 0.
     async fn ask_versions(&self) -> Result<HashMap<i16, (i16, i16)>, ClientError> {
-        let request = ApiVersionsRequest {
+        let mut request = ApiVersionsRequest {
             client_software_name: self.settings.client_software_name.to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Default::default()
         };
+        if self.settings.purpose == Purpose::Look {
+            request.unknown_tags.push(tag::ONLY_LOOKS, &[]);
+        }
         let mut answer: ApiVersionsResponse =
             self.send(&request, *ApiVersionsRequest::VERSIONS.end()).await?;
         if answer.error_code == ErrorCode::UnsupportedVersion.code() {

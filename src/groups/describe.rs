@@ -3,10 +3,11 @@
 //! Answered from memory, which is ahead of the log: a group is listed even if its first record is not committed yet.
 //! Deleting a group writes tombstones, the offsets' first. The group disappears when those are committed.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::topic_usage;
 use vltava_protocol::wire::messages::delete_groups::DeletableGroupResult;
 use vltava_protocol::wire::messages::describe_groups::DescribedGroup;
 use vltava_protocol::wire::messages::list_groups::{
@@ -90,6 +91,22 @@ impl GroupMachine {
         }
     }
 
+    /// Lists every group with the topics that it subscribes to, or has a position in.
+    pub(super) fn list_topics(&self) -> Vec<topic_usage::Group> {
+        let mut listed = Vec::new();
+        for (group_id, group) in &self.groups {
+            let committed = self.offsets.committed_by(group_id).into_iter().flatten();
+            let mut topics = BTreeMap::new();
+            for topic in committed.map(|(topic, _)| &**topic).chain(named_topics(group)) {
+                let is_subscribed = self.is_subscribed(group_id, topic);
+                topics
+                    .insert(topic.to_owned(), if is_subscribed { group.member_count() } else { 0 });
+            }
+            listed.push(topic_usage::Group { name: Some(group_id.to_string()), topics });
+        }
+        listed
+    }
+
     /// Describes a classic group. Any other group is reported as dead, from version 6 with an
     /// error.
     pub(super) fn describe(&self, group_id: &str, version: i16) -> DescribedGroup {
@@ -160,6 +177,21 @@ impl GroupMachine {
                 // Remove the group from memory now, without waiting for its tombstone to commit.
                 self.groups.remove(group_id);
             }
+        }
+    }
+}
+
+/// The topics that a group's own state names, apart from its committed offsets.
+fn named_topics(group: &Group) -> Vec<&str> {
+    match group {
+        Group::Classic(group) => group.subscribed.iter().flatten().map(String::as_str).collect(),
+        Group::Consumer(group) => group.subscribed().into_iter().collect(),
+        Group::Share(group) => {
+            let with_state = group.specific.states.initialized.values().map(|topic| &topic.name);
+            group.specific.topics.keys().chain(with_state).map(String::as_str).collect()
+        }
+        Group::Streams(group) => {
+            group.specific.topology.iter().flat_map(|topology| topology.input_topics()).collect()
         }
     }
 }

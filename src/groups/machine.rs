@@ -266,7 +266,10 @@ impl Machine for GroupMachine {
     }
 
     fn surveys(request: &GroupRequest) -> bool {
-        matches!(request, GroupRequest::Survey | GroupRequest::HasApplied(_))
+        matches!(
+            request,
+            GroupRequest::Survey | GroupRequest::ListTopics | GroupRequest::HasApplied(_)
+        )
     }
 
     fn writes(request: &GroupRequest) -> bool {
@@ -348,6 +351,7 @@ impl Machine for GroupMachine {
             GroupRequest::List(request) => GroupReply::List(self.list(&request)),
             // The state of every group, for metrics.
             GroupRequest::Survey => GroupReply::Survey(self.survey()),
+            GroupRequest::ListTopics => GroupReply::ListTopics(Ok(self.list_topics())),
             // Has this shard removed the offsets of all topics that were deleted up to `offset` in
             // the metadata log?
             GroupRequest::HasApplied(offset) => GroupReply::HasApplied(

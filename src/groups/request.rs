@@ -14,6 +14,7 @@ use crate::share::request::{ShareReply, ShareRequest};
 use crate::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
 use vltava_log::producers::VerificationGuard;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::topic_usage;
 use vltava_protocol::types::{Offset, PartitionId};
 use vltava_protocol::wire::messages::consumer_group_describe::DescribedGroup as DescribedConsumerGroup;
 use vltava_protocol::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
@@ -87,6 +88,8 @@ pub enum GroupRequest {
     List(Arc<Filters>),
     /// The state of every group in this shard, for metrics.
     Survey,
+    /// List the groups of this shard with their topics.
+    ListTopics,
     /// Whether the shard has removed the offsets of all topics that were deleted up to this offset of the metadata.
     HasApplied(Offset),
     /// Describe classic groups.
@@ -176,6 +179,8 @@ pub enum GroupReply {
     List(ListGroupsResponse),
     /// To [`GroupRequest::Survey`], one for each group.
     Survey(Vec<GroupSummary>),
+    /// To [`GroupRequest::ListTopics`].
+    ListTopics(Result<Vec<topic_usage::Group>, ErrorCode>),
     /// To [`GroupRequest::HasApplied`].
     HasApplied(bool),
     /// To [`GroupRequest::Describe`], one for each group.
@@ -259,6 +264,7 @@ impl GroupRequest {
             }
             Self::ExpireSessions(_) => GroupReply::ExpireSessions(code),
             Self::Survey => GroupReply::Survey(Vec::new()),
+            Self::ListTopics => GroupReply::ListTopics(Err(code)),
             Self::HasApplied(_) => GroupReply::HasApplied(false),
             Self::Describe { group_ids, .. } => describe_classic_refused(group_ids, code),
             Self::Delete { group_ids } => delete_refused(group_ids, code),

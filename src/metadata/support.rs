@@ -288,8 +288,19 @@ pub const LEADER_RACKS: Ability = Ability {
     remedy: "nothing",
 };
 
+/// Noting when topics are written and read.
+pub const TOPIC_USAGE: Ability = Ability {
+    name: "topic-usage",
+    feature: feature::TOPIC_USAGE,
+    lacked_by: "Apache Kafka, or Vltava up to 0.5.0",
+    usage: Usage::Automatic,
+    rule: Rule::FallsBack,
+    harm: "notes no use of topics, so `vltava topic-usage` calls none unused while it is a broker",
+    remedy: "nothing",
+};
+
 /// All abilities.
-pub const ALL: [&Ability; 19] = [
+pub const ALL: [&Ability; 20] = [
     &ENCRYPTION,
     &MIRRORS,
     &SWITCH,
@@ -309,6 +320,7 @@ pub const ALL: [&Ability; 19] = [
     &STREAM,
     &COMPARISON,
     &LEADER_RACKS,
+    &TOPIC_USAGE,
 ];
 
 /// The features in the registration of a node with these settings: Kafka's, and ours.
@@ -323,6 +335,7 @@ pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, Versio
         (feature::COMPARISON, true),
         (feature::LEADER_RACKS, true),
         (feature::CAPTURES, true),
+        (feature::TOPIC_USAGE, true),
         (feature::GROUPS, config.authorizer_groups_enable()),
         (feature::MASKS, config.has_authorizer()),
         (feature::TABLES, !config.iceberg_location().is_empty()),

@@ -46,6 +46,7 @@ use vltava_protocol::wire::messages::metadata::MetadataRequest;
 use vltava_replicas::replication::quota::ReplicationQuota;
 use vltava_replicas::replication::session::{Asked, Outline, Session};
 use vltava_requests::api::context::Context;
+use vltava_requests::api::topic_usage::Use;
 use vltava_runtime::together::together;
 
 /// How long a fetch waits for records.
@@ -538,6 +539,7 @@ impl Fetcher {
         masked::check(&self.shared, &slot.job.led, end, &records).await?;
 
         slot.job.led.replica.traffic().mirrored(records.len());
+        self.shared.context.note_replica_use(&slot.job.led.replica, Use::Writes);
         Ok(Some(Received { led: slot.job.led.clone(), fetch_offset: end, source_end, records }))
     }
 

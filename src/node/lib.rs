@@ -65,6 +65,7 @@ mod stopping;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod topic_usage;
 pub mod tree;
 mod wiring;
 
@@ -319,6 +320,7 @@ async fn shut_down(
         }
     };
     tokio::join!(redirecting, handing_over);
+    topic_usage::hand_over(parts).await;
 
     // Record the end of this process in the event history, and save that.
     history::close(parts, None).await;

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use crate::binding::{Bound, bind};
 use crate::connections::Routes;
 use crate::settings::Loaded;
+use crate::topic_usage::UsageFile;
 use crate::wiring::context::Stored;
 use crate::wiring::tiering::Opened;
 use crate::wiring::{self, Features, Storage};
@@ -88,6 +89,8 @@ pub(super) struct NodeParts {
     pub(super) lost: watch::Sender<Option<String>>,
     /// How far the node's file of the cluster's history is with closing.
     pub(super) history_stage: watch::Sender<history::Stage>,
+    /// The file with the last uses of topics.
+    pub(super) usage_file: UsageFile,
     /// The serving threads. The shards of transactions and share groups are spread over them too.
     pub(super) threads: Arc<[ArbiterHandle]>,
     /// Places connections and fetchers on `threads`.
@@ -164,6 +167,7 @@ impl NodeParts {
         // Remove the marks of the last clean stop. That comes last, when nothing can keep the node
         // from starting any more.
         logs.begin();
+        let usage_file = UsageFile::open(&context, &logs);
         Ok(Self {
             status: StatusTree::new("node", clock.clone()),
             config,
@@ -181,6 +185,7 @@ impl NodeParts {
             admission: Arc::default(),
             lost: watch::Sender::new(None),
             history_stage: watch::Sender::default(),
+            usage_file,
             serving: ServingThreads::new(&threads),
             threads,
             group_threads,
@@ -224,5 +229,6 @@ impl NodeParts {
             wiring::broker::previous_epoch(self).unwrap_or(epoch)
         };
         self.logs.clean_shutdown(epoch);
+        self.usage_file.close(epoch);
     }
 }

@@ -211,6 +211,7 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
             ]
         }),
         actor("comparison", "comparison: finds replicas that differ", replicas::comparison),
+        actor("topic-usage", "node: keeps when topics were last used", crate::topic_usage::actor),
         actor("mirrors", "mirrors: copies topics from other clusters", mirrors::actor),
         actor("in-sync", "broker: tells which replicas are in sync", broker::in_sync),
         // The three coordinators. A shard serves one partition of their internal topics.

@@ -12,11 +12,13 @@
 //! * `dead_letters/` sends dead letters back to their topics.
 //! * `keys/` finds the heaviest keys of a topic.
 //! * `switch/` moves the clients of one cluster to another.
+//! * `topic_usage.rs` finds the topics that nobody uses.
 
 pub mod clients;
 pub mod dead_letters;
 pub mod health;
 pub mod keys;
 pub mod switch;
+pub mod topic_usage;
 pub mod undo;
 pub mod why;

@@ -33,6 +33,7 @@ mod schemas;
 mod tables;
 mod takeover;
 mod tenants;
+mod topic_usage;
 mod undo;
 mod units;
 mod why;
@@ -64,6 +65,7 @@ pub static TOOLS: &[Command] = &[
     ("tenants", tenants::run),
     ("clients", clients::run),
     ("keys", keys::run),
+    ("topic-usage", topic_usage::run),
     ("tables", tables::run),
     ("captures", captures::run),
     ("schemas", schemas::run),

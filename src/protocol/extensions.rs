@@ -87,6 +87,12 @@ pub mod tag {
     pub const ENCRYPTED: u32 = 30_487;
     /// In DescribeLogDirs: asks for the broker's clients, and returns them ([`crate::usage`]).
     pub const CLIENTS: u32 = 30_394;
+    /// In DescribeLogDirs: asks when topics were last used, and returns that ([`crate::topic_usage`]).
+    pub const TOPIC_USAGE: u32 = 30_530;
+    /// In DescribeLogDirs between brokers: what the sender knows of the use of topics. Empty in the response.
+    pub const SHARED_USES: u32 = 30_531;
+    /// Empty, in ApiVersions: a person or a check looks at records through this connection, which is no use of a topic.
+    pub const ONLY_LOOKS: u32 = 30_532;
     /// In DescribeLogDirs: asks for the Iceberg tables, and returns them ([`crate::tables`]).
     pub const TABLES: u32 = 30_395;
     /// In the partitions of AlterPartition, and in the metadata records of partitions: the records of earlier epochs
@@ -150,6 +156,8 @@ pub mod feature {
     pub const LEADER_RACKS: &str = "vltava.leader.racks";
     /// The node knows captures ([`crate::captures`]).
     pub const CAPTURES: &str = "vltava.captures";
+    /// The broker notes when topics are used ([`crate::topic_usage`]).
+    pub const TOPIC_USAGE: &str = "vltava.topic.usage";
 }
 
 /// Headers of records.

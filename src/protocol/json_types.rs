@@ -5,7 +5,7 @@
 
 use crate::json::{Private, Unreadable, decode, encode, listed, seal, unseal};
 use crate::mirrors::{answers, questions, switch};
-use crate::{captures, comparison, events, problems, tables, undo, unread, usage};
+use crate::{captures, comparison, events, problems, tables, topic_usage, undo, unread, usage};
 
 macro_rules! private {
     ($($name:literal: $type:ty,)*) => {
@@ -61,6 +61,10 @@ private! {
     "table-statuses": Vec<tables::Status>,
     "table-swap": [Option<tables::Entry>; 2],
     "tenants": Vec<crate::tenants::Tenant>,
+    "topic-usage-question": topic_usage::Question,
+    "topic-usage-report": topic_usage::Report,
+    "topic-usage-saved": topic_usage::Saved,
+    "topic-usage-uses": topic_usage::Uses,
     "undo-act": undo::DestructiveChange,
     "undo-act-time": undo::Dated,
     "undo-holdings": undo::Holdings,

@@ -102,6 +102,9 @@ pub mod comparison;
 // What a broker tells about its clients.
 pub mod usage;
 
+// When topics were last written and read.
+pub mod topic_usage;
+
 // Iceberg tables, as nodes and tools speak of them.
 pub mod tables;
 pub mod tenants;

@@ -46,6 +46,7 @@ use vltava_protocol::types::{Millis, Offset, PartitionId, TopicId};
 use vltava_registry::Progress;
 use vltava_requests::api::context::Context;
 use vltava_requests::api::masks::strategies;
+use vltava_requests::api::topic_usage::Use;
 use vltava_runtime::faults::is_planted;
 
 /// The longest time for which a turn reads, while other tables may wait for its buffer.
@@ -197,6 +198,8 @@ impl Writer {
         let context = shared.context();
         let image = context.image();
         let topic = image.topics.by_id(self.topic_id).ok_or("the topic is deleted")?;
+        // A table that has all records fetches nothing, but still depends on its topic.
+        context.note_topic_use(self.topic_id, Use::Reads);
 
         let began = context.clock.now();
         let mut reader = Reader::begin(&shared.peers, &image, topic).await;

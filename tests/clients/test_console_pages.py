@@ -129,6 +129,30 @@ def test_the_overview_plots_bytes_lag_and_disks(page: Browser) -> None:
     page.shows("billing\n60 records", ".ranking:has([href*=groups])")
 
 
+def test_a_look_is_no_use_and_a_deletion_names_the_users(shop: Shop, page: Browser) -> None:
+    page.open("topics/ads.clicks")
+    page.shows("xxx", ".records")
+    page.open("")
+    page.find("Topic usage", By.LINK_TEXT).click()
+    page.shows("billing (idle)")
+    [clicks] = [row.split("\t") for row in page.text("table").splitlines() if row.startswith("ads.clicks")]
+    assert re.match(r"\d{4}-", clicks[3]) and clicks[4] == "none"
+
+    producer = Producer({"bootstrap.servers": shop.address, "client.id": "till"})
+    producer.produce("shop.customers", "anna", partition=0)
+    assert producer.flush(60) == 0
+    shop.run("console-consumer --topic shop.customers --group crm --from-beginning --max-messages 1")
+    page.open("topics/shop.customers")
+    page.button("Delete").click()
+    page.shows("till (User:ANONYMOUS at 127.0.0.1)", "dialog")
+    page.shows("Groups: crm (idle)", "dialog")
+    for size in (PHONE, LAPTOP):
+        page.resize(size)
+        page.screenshot(f"shop-{size[0]}-deletion")
+    page.button("Cancel", "dialog").click()
+    shop.run("consumer-groups --delete --group crm")
+
+
 def test_the_newest_records_say_where_a_busy_partition_is_cut(shop: Shop, page: Browser) -> None:
     shop.producer.produce("shop.payments", "quiet", partition=0, timestamp=int(time.time() - 60) * 1000)
     for _ in range(200):

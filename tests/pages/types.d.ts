@@ -48,7 +48,7 @@ interface Field {
   sample?: (values: Texts) => Promise<string>;
 }
 interface Question<Plan, Result> {
-  title: string; text?: string; fields?: Field[]; submit: string; danger?: boolean;
+  title: string; text?: string; details?: Child; fields?: Field[]; submit: string; danger?: boolean;
   preview?: (values: Texts) => Plan | Promise<Plan>;
   run: (values: Texts, change: Change, plan: Plan) => Result | Promise<Result>;
   /** The note after the change. */
@@ -181,6 +181,10 @@ interface Client {
   requestsPerSecond: number; bytesInPerSecond: number; bytesOutPerSecond: number; threadPercent: number;
   throttledMsPerSecond: number; lastWrite: Long | null; lastRead: Long | null;
 }
+interface TopicUse {
+  name: string; bytes: Long | null; groups: { name: string | null; members: number }[];
+  lastWrite: Long | null; lastRead: Long | null; knownSince: Long | null; unusedSince: Long | null;
+}
 interface Transaction {
   topic: string; partition: number; producerId: Long; transactionalId: string | null;
   startOffset: Long; lastTimestamp: Long; hangs: boolean; isLong: boolean; ageMs: Long | null;
@@ -255,6 +259,7 @@ interface Answers {
   "users": { users: { user: string; mechanisms: string[] }[] };
   "tables": { tables: IcebergTable[] };
   "captures": { captures: Capture[] };
+  "topic-usage": { now: Long | null; topics: TopicUse[]; missing: string[] };
   "clients": { clients: Client[]; since: Long };
   "transactions": { open: Transaction[]; unchecked: number };
   "acts": { acts: Act[]; notes: string[]; windowMs: number };

@@ -81,6 +81,11 @@ impl Topology {
             .find(|(_, subtopology)| input_topics(subtopology).any(|input| input == topic))
             .map(|(id, _)| id)
     }
+
+    /// The topics that the subtopologies read.
+    pub(crate) fn input_topics(&self) -> impl Iterator<Item = &str> {
+        self.subtopologies.values().flat_map(input_topics)
+    }
 }
 
 /// A subtopology without the order of its lists. It lacks the patterns of source topics, which

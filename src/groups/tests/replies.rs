@@ -72,6 +72,7 @@ fn show_one(reply: &GroupReply) -> String {
         }
         GroupReply::ExpireSessions(code) => format!("expire sessions {code}"),
         GroupReply::Survey(groups) => format!("survey {groups:?}"),
+        GroupReply::ListTopics(groups) => format!("topics {groups:?}"),
         GroupReply::HasApplied(has) => format!("has applied {has}"),
         GroupReply::Describe(groups) => {
             groups.iter().map(show_described).collect::<Vec<_>>().join("\n")

@@ -6,6 +6,7 @@ use super::formatter::Formatter;
 use super::range::Range;
 use super::search::{self, Search};
 use crate::clients::consumer::settings::Settings;
+use vltava_client::connection::Purpose;
 use vltava_client::consumer::{Start, Subject};
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_protocol::types::PartitionId;
@@ -63,6 +64,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let range = Range::parse(&given, named_group.is_some())?;
     let from_beginning =
         from_beginning || (range.is_some() && property(&consumer, "auto.offset.reset").is_none());
+    let purpose = if named_group.is_some() { Purpose::Work } else { Purpose::Look };
     let is_range_without_group = named_group.is_none() && range.is_some();
 
     // The options are appended to the properties, and so override them.
@@ -92,6 +94,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
 
     let formatting = formatting(&given, &consumer)?;
     let mut settings = Settings::new(subject, &consumer)?;
+    settings.purpose = purpose;
     // A single partition, and a range without `--group`, are read without joining a group.
     if is_range_without_group || matches!(settings.subject, Subject::Partition(..)) {
         settings.group = None;

@@ -87,6 +87,7 @@ pub(crate) fn build(
             mover: Handle::default(),
             in_sync: Handle::default(),
             clients: Clients::new(clock.clone()),
+            topic_usage: Default::default(),
             long: Arc::default(),
             shared_metadata: Default::default(),
             fetch_sessions: fetch_sessions(config),

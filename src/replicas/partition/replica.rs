@@ -6,7 +6,7 @@
 //! objects, so a caller can keep them as long as the metadata has the partition on this node.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
@@ -93,6 +93,8 @@ pub struct Replica {
     pub is_over_quota: AtomicBool,
     /// When the topic's fence has refused producers.
     pub fence_refusals: Mutex<FenceRefusals>,
+    /// The rounds in which a write and a read were last noted (`api::topic_usage`).
+    pub use_noted_in: [AtomicU32; 2],
 }
 
 impl Replica {
@@ -140,6 +142,7 @@ impl Replica {
             fitness: Fitness::default(),
             is_over_quota: AtomicBool::new(false),
             fence_refusals: Mutex::default(),
+            use_noted_in: Default::default(),
             leadership_checks: AtomicUsize::new(0),
         }
     }

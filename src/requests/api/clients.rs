@@ -33,8 +33,10 @@ const SWEEP_MS: Millis = 1_000;
 
 /// How a client uses a topic.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Use {
+pub enum Use {
+    /// It adds records.
     Writes,
+    /// It consumes records.
     Reads,
 }
 

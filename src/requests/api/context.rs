@@ -404,6 +404,8 @@ pub struct Context {
     pub in_sync: Handle<InSync>,
     /// What each client costs.
     pub clients: Clients,
+    /// When each topic was last written and read.
+    pub topic_usage: super::topic_usage::TopicUsage,
     /// The requests that run on threads of their own.
     pub long: Arc<LongRequests>,
     /// The latest responses with all topics.

@@ -74,6 +74,7 @@ mod table;
 mod table_orders;
 pub mod tables;
 pub mod tenants;
+pub mod topic_usage;
 pub mod unread;
 
 pub mod auto_create;

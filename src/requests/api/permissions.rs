@@ -181,6 +181,9 @@ permissions! {
     ALTER_REPLICA_LOG_DIRS:  AlterReplicaLogDirs,        Alter,           Cluster,         ClusterDenied,     Decisive;
     DESCRIBE_LOG_DIRS:       DescribeLogDirs,            Describe,        Cluster,         ClusterDenied,     Decisive;
     TOPIC_USAGE:             DescribeLogDirs,            Describe,        Topic,           TopicDenied,       Decisive;
+    USAGE_OF_TOPICS:         DescribeLogDirs,            Describe,        Topic,           Hidden,            Probe;
+    USAGE_BY_GROUPS:         DescribeLogDirs,            Describe,        Group,           Hidden,            Probe;
+    USAGE_FROM_BROKER:       DescribeLogDirs,            ClusterAction,   Cluster,         ClusterDenied,     Decisive;
     EVENTS:                  DescribeLogDirs,            Describe,        Cluster,         Hidden,            Probe;
     EVENTS_OF_CONFIGS:       DescribeLogDirs,            DescribeConfigs, Cluster,         Hidden,            Probe;
     TOPIC_EVENTS:            DescribeLogDirs,            Describe,        Topic,           Hidden,            Probe;

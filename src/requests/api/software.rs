@@ -12,6 +12,8 @@ pub struct Software {
     named: OnceLock<(String, String)>,
     /// Two empty texts, once there has been a request without a name.
     unnamed: OnceLock<(String, String)>,
+    /// Set if the client is a tool or a console that only looks at records.
+    only_looks: OnceLock<()>,
 }
 
 impl Software {
@@ -19,6 +21,16 @@ impl Software {
     /// ApiVersions request.
     pub(crate) fn get(&self) -> Option<&(String, String)> {
         self.named.get().or(self.unnamed.get())
+    }
+
+    /// Whether the client has said that its fetches are no use of a topic.
+    pub(crate) fn only_looks(&self) -> bool {
+        self.only_looks.get().is_some()
+    }
+
+    /// Makes [`Self::only_looks`] true.
+    pub(crate) fn note_only_looks(&self) {
+        self.only_looks.get_or_init(|| ());
     }
 
     /// Notes what a request says. Returns whether that changes the result of [`Self::get`].

@@ -70,6 +70,7 @@ static FILES: &[File] = files! {
     "/permissions.js", SCRIPT, "permissions.js";
     "/security.js", SCRIPT, "security.js";
     "/clients.js", SCRIPT, "clients.js";
+    "/topic-usage.js", SCRIPT, "topic-usage.js";
     "/tables.js", SCRIPT, "tables.js";
     "/captures.js", SCRIPT, "captures.js";
     "/transactions.js", SCRIPT, "transactions.js";

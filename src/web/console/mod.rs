@@ -51,6 +51,7 @@
 //! | `partition-sizes` | `topic` | `sizes`: the bytes of each partition on its leader's disk |
 //! | `keys` | `topic`, `top`, [`partition`, `last`] | as `vltava keys --json`; `id` if unfinished, or a `failure` |
 //! | `keys-step`, `keys-stop` | that `id` | as `keys`; nothing |
+//! | `topic-usage` | `topic`, or nothing | as `vltava topic-usage --json` |
 //! | `topic-create` | `topic`, `partitions`, `replicas`, [`configs`] | |
 //! | `topic-delete` | `topic`, its `id` | |
 //! | `topic-extend` | `topic`, `partitions`, \[`id`\] | |

@@ -66,6 +66,7 @@ async fn look(call: &Call<'_>, cluster: &mut Cluster, lacks: &mut Lacks) -> Resu
         "topics" => topics::list(cluster).await,
         "topic" => topics::describe(cluster, &read(body)?, lacks).await,
         "topic-details" => details::topic_details(cluster, &read(body)?, lacks).await,
+        "topic-usage" => topics::usage(cluster, &read(body)?, lacks).await,
         "undo-window" => details::undo_window(cluster).await,
         "configs" => configs::describe(cluster, &read(body)?).await,
         "amounts" => configs::amounts(read(body)?),
@@ -199,7 +200,7 @@ pub(super) fn memory(name: &str) -> usize {
         | "act-undo" | "masks" | "message-send" | "message-send-again" | "message-schemas"
         | "message-sample" | "clients" | "tables" | "events" | "group-why" | "reassignments"
         | "dead-letter-step" | "captures" | "group-reset" => 24 << 20,
-        "keys" | "keys-step" => 24 << 20,
+        "keys" | "keys-step" | "topic-usage" => 24 << 20,
         _ => 2 << 20,
     }
 }

@@ -20,6 +20,7 @@ use super::fault::Fault;
 use super::sign_on::Renewal;
 use crate::access::logins::Login;
 use vltava_client::Cluster;
+use vltava_client::connection::Purpose;
 use vltava_metadata::acls::AclsImage;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::principal::Principal;
@@ -134,7 +135,8 @@ impl Session {
         } else {
             format!("console-{}", caller.address)
         };
-        let mut cluster = idle_client.unwrap_or_else(|| registry.cluster(caller, client_id));
+        let mut cluster = idle_client
+            .unwrap_or_else(|| registry.cluster(caller, client_id).with_purpose(Purpose::Look));
 
         let outcome = work(&mut cluster).await;
         self.idle.borrow_mut().push((caller.address, login.clone(), cluster));

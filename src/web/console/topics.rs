@@ -11,6 +11,8 @@ use vltava_client::Cluster;
 use vltava_client::admin::partitions::known_offsets;
 use vltava_client::admin::topics;
 use vltava_client::offsets::{EARLIEST, LATEST};
+use vltava_operations::topic_usage;
+use vltava_protocol::topic_usage::Question;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
 use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use vltava_protocol::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
@@ -66,6 +68,19 @@ fn summary(topic: &MetadataResponseTopic) -> Value {
         "lagging": count(|partition| partition.isr_nodes.len() < partition.replica_nodes.len()),
         "leaderless": count(|partition| partition.leader_id < 0),
     })
+}
+
+/// Lists the topics' sizes, last uses and groups, as `vltava topic-usage --json` does.
+pub(super) async fn usage(
+    cluster: &mut Cluster,
+    asked: &Question,
+    lacks: &mut Lacks,
+) -> Result<Value, Fault> {
+    let usage = topic_usage::list(cluster, asked).await?;
+    for sentence in &usage.missing {
+        lacks.add(sentence.clone());
+    }
+    Ok(json!(usage))
 }
 
 /// Looks a topic up in fresh metadata.

@@ -49,7 +49,7 @@ def permissions() -> Permissions:
     table = (SOURCE / "requests" / "api" / "permissions.rs").read_text()
     # Kafka has no masked fields, tables, captures, undo, history, tenants or digests of replicas to compare with.
     own = r"\w+_TAG|\w+_TABLE|PRODUCE_SCHEMAS|UNDO_\w+|COMPARE_REPLICAS|DIGEST_REPLICA|TOPIC_USAGE|\w*EVENTS\w*"
-    own += r"|\w*TENANT\w*|DIFFERING_KEYS"
+    own += r"|\w*TENANT\w*|DIFFERING_KEYS|USAGE_\w+"
     table = re.sub(rf"^    ({own}):.*", "", table, flags=re.MULTILINE)
     for api, operation, kind in re.findall(r"^    [A-Z_]+: +(\w+), +(\w+), +(\w+), +\w+, +\w+;", table, re.MULTILINE):
         pairs = found.setdefault(api, [])

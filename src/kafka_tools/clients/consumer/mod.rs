@@ -33,9 +33,9 @@ impl DerefMut for Consumer {
 
 impl Consumer {
     pub(crate) fn new(settings: Settings) -> Self {
-        let Settings { config, reading } = settings;
+        let Settings { config, reading, purpose } = settings;
         let connection = config.connection("consumer-1");
-        let cluster = config.cluster(connection, Duration::ZERO);
+        let cluster = config.cluster(connection, Duration::ZERO).with_purpose(purpose);
         Self { inner: consumer::Consumer::new(reading, cluster) }
     }
 

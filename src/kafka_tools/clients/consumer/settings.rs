@@ -3,6 +3,7 @@
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use vltava_client::connection::Purpose;
 use vltava_client::consumer::{self, Assignor, Protocol, Reset, Subject};
 use vltava_config::parse_duration;
 use vltava_tools::clients::client_config::{Client, ClientConfig, config_exception, invalid};
@@ -18,6 +19,8 @@ pub(crate) struct Settings {
     /// The client configuration, for connections.
     pub(super) config: ClientConfig,
     pub(super) reading: consumer::Settings,
+    /// Whether the consumer counts as a reader of its topics.
+    pub(crate) purpose: Purpose,
 }
 
 impl Deref for Settings {
@@ -80,7 +83,8 @@ impl Settings {
             min_bytes: config.fetch_min_bytes(),
             ..consumer::Settings::new(subject)
         };
-        Ok(Self { config, reading })
+        let purpose = if reading.group.is_some() { Purpose::Work } else { Purpose::Look };
+        Ok(Self { config, reading, purpose })
     }
 }
 

@@ -24,6 +24,7 @@ use member::Member;
 pub(crate) use session::{AcknowledgeType, Range};
 use session::{Acknowledgements, Session};
 use settings::Settings;
+use vltava_client::connection::Purpose;
 use vltava_client::consumer::{CLOSE_WAIT, Chunk, RETRY, is_fenced, is_transient};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
@@ -73,7 +74,10 @@ impl ShareConsumer {
         let connection = settings.config.connection(&settings.client_id);
         Self {
             // No retries in the client: the next iteration of the poll loop tries again.
-            cluster: settings.config.cluster(connection, Duration::ZERO),
+            cluster: settings
+                .config
+                .cluster(connection, Duration::ZERO)
+                .with_purpose(Purpose::Work),
             member: Member::new(&settings),
             settings,
             sessions: BTreeMap::new(),

@@ -86,6 +86,9 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         attach_survey(&call, &mut response);
     }
 
+    if request.unknown_tags.get(tag::ONLY_LOOKS).is_some() {
+        call.session.software.note_only_looks();
+    }
     let name = request.client_software_name;
     let version = request.client_software_version;
     if name.len() + version.len() <= SOFTWARE_BYTES_MAX {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use crate::api::clients;
 use crate::api::context::Call;
 use crate::api::tables::statuses;
-use crate::api::{captures, events, permissions, problems, undo, unread};
+use crate::api::{captures, events, permissions, problems, topic_usage, undo, unread};
 use vltava_client::problems::attach_services;
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
@@ -64,6 +64,9 @@ pub(crate) async fn handle(
     if let Some(json) = request.unknown_tags.get(tag::UNREAD) {
         return answer_unread(&call, json).await;
     }
+    if let Some(json) = request.unknown_tags.get(tag::SHARED_USES) {
+        return accept_uses(&call, json).await;
+    }
 
     // These two answers need no permission as a whole: they leave out what the caller may not see.
     let mut response = DescribeLogDirsResponse::default();
@@ -84,6 +87,12 @@ pub(crate) async fn handle(
         let question = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
         let report = clients::answer(&call, question).await?;
         response.unknown_tags.push(tag::CLIENTS, encode(&report).as_bytes());
+        return Ok(response);
+    }
+    if let Some(json) = request.unknown_tags.get(tag::TOPIC_USAGE) {
+        let question = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
+        let report = topic_usage::answer(&call, &question).await;
+        response.unknown_tags.push(tag::TOPIC_USAGE, encode(&report).as_bytes());
         return Ok(response);
     }
     if request.unknown_tags.get(tag::TABLES).is_some() {
@@ -189,6 +198,16 @@ async fn answer_unread(call: &Call, json: &[u8]) -> Result<DescribeLogDirsRespon
     let answers = unread::answer(&call.context, &positions).await;
     let mut response = DescribeLogDirsResponse::default();
     response.unknown_tags.push(tag::UNREAD, encode(&answers).as_bytes());
+    Ok(response)
+}
+
+/// Takes what another broker knows of the use of topics.
+async fn accept_uses(call: &Call, json: &[u8]) -> Result<DescribeLogDirsResponse, ErrorCode> {
+    call.check_cluster(&permissions::USAGE_FROM_BROKER).await?;
+    let uses = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
+    call.context.topic_usage.ledger.lock().merge(uses);
+    let mut response = DescribeLogDirsResponse::default();
+    response.unknown_tags.push(tag::SHARED_USES, &[]);
     Ok(response)
 }
 

@@ -216,6 +216,9 @@ impl Rounds<'_> {
                     self.read_partition(&replica, wanted, index, *slot, interest, room).await;
                     self.reads[index].topic = replica.id.topic_id;
                     self.report_follower(&replica, wanted, index, now);
+                    if self.limits.follower.is_none() {
+                        self.call.note_reader(&replica);
+                    }
                 }
                 Err(code) => self.reads[index] = Read::failed(wanted.partition, code),
             }

@@ -727,6 +727,7 @@ fn send(
 
     replica.traffic().records_in(bytes, count);
     call.note_use(replica.id.topic_id, Use::Writes);
+    call.context.note_replica_use(&replica, Use::Writes);
     Ok(BatchState::Sent { index, replica, answer, sequence, may_be_early })
 }
 

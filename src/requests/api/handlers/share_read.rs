@@ -367,6 +367,7 @@ async fn read_backlog(call: &Call, attempt: &mut Attempt, options: &FetchOptions
     }
 
     let Ok(replica) = call.context.replica(&attempt.id) else { return false };
+    call.note_reader(&replica);
     // The member must be able to get all its records from here: they must be in the local log,
     // within the limit of records in flight, and visible at the member's isolation level.
     if replica.is_diskless() || options.records_max > share.in_flight_max() {
@@ -418,6 +419,7 @@ async fn read_all(
         let wanted = attempt.wanted(fetch_offset, bytes_each);
         let read = match call.context.replica(&attempt.id) {
             Ok(replica) => {
+                call.note_reader(&replica);
                 let room = Room { left: bytes_each, min_one: found_bytes == 0, from_memory: false };
                 let read = fetch_read::read(&replica, &wanted, &limits, room).await;
                 let wanted = Wanted { max_bytes: wanted.max_bytes.min(REMOTE_BYTES_MAX), ..wanted };

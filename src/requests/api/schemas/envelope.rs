@@ -129,6 +129,9 @@ fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 fn act_for(call: &Call, session: Session) -> Result<(), ErrorCode> {
     let successor =
         Session { misdirected: None, is_on_behalf: true, software: Default::default(), ..session };
+    if call.session.software.only_looks() {
+        successor.software.note_only_looks();
+    }
     call.session.successor.set(Arc::new(successor)).map_err(|_| ErrorCode::InvalidRequest)
 }
 

@@ -27,6 +27,7 @@ use crate::options::Exception;
 use crate::tool::Properties;
 use keys::KEYS;
 use security::Choice;
+use vltava_client::connection::Purpose;
 use vltava_client::{ClientError, Cluster, Route, Security};
 use vltava_config::keys::{Fallback, Kind, Validator};
 use vltava_config::{SecurityProtocol, Value, parse_value, resolve_references};
@@ -251,6 +252,7 @@ impl ClientConfig {
         };
         vltava_client::Settings {
             client_id: self.client_id(client_id).to_owned(),
+            purpose: Purpose::Look,
             request_timeout_ms: ms(self.request_timeout()),
             connect_timeout_ms: ms(self.socket_connection_setup_timeout()),
             buffers: Buffers {

@@ -78,6 +78,7 @@ pub static ALL: &[Program] = &[
     topics::GET_OFFSETS,
     topics::KEYS,
     topics::TOPICS,
+    topics::TOPIC_USAGE,
     topics::UNDO,
     transactions::TRANSACTIONS,
     verifying::CLIENT_COMPATIBILITY_TEST,

@@ -213,6 +213,28 @@ pub const DELETE_RECORDS: Program = Program::new("vltava delete-records",
         ]),
     ]);
 
+pub const TOPIC_USAGE: Program = Program::new("vltava topic-usage",
+    "Lists each topic's size, last write, last read and groups, to find those that nobody uses.")
+    .examples(&[
+        ("All topics, the longest unused first", "vltava topic-usage -b localhost:9092"),
+        ("The largest topics that nobody has used for a month",
+            "vltava topic-usage -b localhost:9092 --unused-for 30d --sort size"),
+    ])
+    .options(&[
+        OWN_CONNECTION,
+        ("Report", &[
+            opt("--unused-for TIME",
+                "List only the topics that have certainly not been used for this long, such as 30d."),
+            opt("--topic NAME", "List only this topic."),
+            opt("--sort COLUMN",
+                "Sort by unused (the longest first), size (the largest first), write or read (the \
+                 oldest first), groups (the fewest first) or name. (default: unused)"),
+            opt("--json", "Print the list as JSON, with all groups, for programs."),
+        ]),
+    ])
+    .notes("Exit codes: 0 the list is complete, 1 a request is refused, 2 the command line is invalid, \
+            3 something could not be asked, and the table has a question mark in its place.");
+
 pub const UNDO: Program = Program::new(
     "vltava undo",
     "Lists recent destructive changes, such as deleted topics, and undoes them.",

@@ -69,7 +69,7 @@ function control(field) {
  * @param {Question<Plan, Result>} question
  * @returns {Promise<boolean>}
  */
-export async function ask({ title, text, fields = [], submit, danger, preview, run, done }) {
+export async function ask({ title, text, details, fields = [], submit, danger, preview, run, done }) {
   if (pressedOn !== page() || document.querySelector("dialog[open]")) return false;
 
   /** @type {[Field, Control | HTMLTextAreaElement][]} */
@@ -92,7 +92,7 @@ export async function ask({ title, text, fields = [], submit, danger, preview, r
   };
   const button = h("button", { class: danger ? "danger" : "main", onclick }, submit);
   const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
-  const form = h("form", { onsubmit: press, oninput: dropPreview }, h("h2", {}, title), text && h("p", {}, text),
+  const form = h("form", { onsubmit: press, oninput: dropPreview }, h("h2", {}, title), text && h("p", {}, text), details,
     h("div", { class: "fields" }, labels), message, h("div", { class: "bar" }, cancel, button));
   /** @type {HTMLDialogElement} */
   const dialog = h("dialog", { "aria-label": title }, form);

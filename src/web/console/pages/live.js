@@ -25,6 +25,7 @@ const PACES = {
   counters: { pauseMaxMs: Infinity },
   "group-why": { pauseMs: 15_000 },
   history: { pauseMs: Infinity },
+  "topic-usage": { pauseMs: 15_000 },
 };
 const IN_BACKGROUND = { pauseMs: 60_000, isInBackground: true };
 

@@ -25,6 +25,7 @@ const SECTIONS = [
     title: "Data",
     pages: [
       { path: "topics", title: "Topics", file: "./topics.js", picture: "layers" },
+      { path: "topic-usage", title: "Topic usage", file: "./topic-usage.js", picture: "hourglass" },
       { path: "groups", title: "Groups", file: "./groups.js", picture: "people" },
       { path: "dead-letters", title: "Dead letters", file: "./dead-letters.js", picture: "letter" },
       { path: "schemas", title: "Schemas", file: "./schemas.js", picture: "braces" },

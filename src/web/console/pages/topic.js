@@ -14,6 +14,7 @@ import { entry, rates } from "./samples.js";
 import { settings } from "./settings.js";
 import { table } from "./table.js";
 import { fullestTenants, fullTenantNotice, fullTenantOf } from "./tenants.js";
+import { usersOf } from "./topic-usage.js";
 
 const TABS = [["messages", "Records"], ["partitions", "Partitions"], ["keys", "Keys"], ["consumers", "Consumers"], ["settings", "Settings"], ["masks", "Masks"]];
 
@@ -49,7 +50,7 @@ async function wayBack() {
 /**
  * Asks for the name of the topic before `work` destroys something.
  * @param {string} name
- * @param {{ title: string, text: string, submit: string, done: string }} question
+ * @param {{ title: string, text: string, details?: Child, submit: string, done: string }} question
  * @param {(change: Change) => Promise<unknown>} work
  */
 async function confirmed(name, question, work) {
@@ -128,7 +129,8 @@ async function empty(name) {
 async function remove(name) {
   const { id } = await call("topic", { topic: name });
   const question = { title: "Delete the topic", text: `${name} and all of its records are deleted.`, submit: "Delete", done: `${name} is deleted.` };
-  if (await confirmed(name, question, (change) => change("topic-delete", { topic: name, id }))) location.hash = to("topics");
+  const details = await usersOf(name);
+  if (await confirmed(name, { ...question, details }, (change) => change("topic-delete", { topic: name, id }))) location.hash = to("topics");
 }
 
 /**

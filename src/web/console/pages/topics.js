@@ -116,5 +116,6 @@ function list({ topics }, also) {
  */
 export function show(path, signal) {
   if (path[0]) return showTopic(path, signal);
-  return [heading("Topics", { actions: action("Create a topic", create, { class: "main" }) }), panel("", live("topics", {}, list))];
+  const actions = [link("Find unused topics", "topic-usage"), action("Create a topic", create, { class: "main" })];
+  return [heading("Topics", { actions }), panel("", live("topics", {}, list))];
 }

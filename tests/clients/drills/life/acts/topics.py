@@ -20,6 +20,8 @@ from drills.life.rules import Finding, Rule, refuse
 
 PARTITIONS_MAX = 8
 SHORT_RETENTION_MS = 60_000
+# How exact the times of `vltava topic-usage` are.
+USAGE_SECONDS = 10
 # Settings that change no promise, with their values. None removes the setting.
 SETTINGS: dict[str, list[str | None]] = {
     "segment.ms": ["1000", "10000", None],
@@ -186,6 +188,33 @@ def use_topic_briefly(operator: Operator) -> None:
     kind = operator.dice.choice([kind for kind in KINDS if kind not in ("validated", "masked")])
     words = ["--topic", name, "--partitions", 3, *(f"--config={key}={it}" for key, it in KINDS[kind].items())]
     use_briefly(operator, name, partial(operator.give, "topics", "--create", *words))
+
+
+@act("topic-usage")
+def look_for_unused_topics(operator: Operator) -> None:
+    """A topic whose ledger has just grown must have a recent write and read, and must not be called unused."""
+    world = operator.world
+
+    def progress(topic: TopicPlan) -> dict[str, int]:
+        with world.clients.ledger(topic) as ledger:
+            return {"lastWrite": len(ledger.acknowledged), "lastRead": len(ledger.delivered)}
+
+    harm_before, before = world.harm.ended, {topic.name: progress(topic) for topic in world.plan.topics}
+    # A client may learn of a request some time after the broker has seen it.
+    earliest_ms = (time.time() - USAGE_SECONDS - Patience.brief() / 2) * 1000
+    time.sleep(2 * Patience.factor)
+    after = {topic.name: progress(topic) for topic in world.plan.topics}
+    said = world.main.tool("topic-usage", "--json")
+    # A broker that is killed forgets its last seconds.
+    if not said.is_done or world.harm.begun != harm_before:
+        return
+
+    listed = {topic["name"]: topic for topic in json.loads(said.text.splitlines()[0])["topics"]}
+    uses = [(name, use) for name, counts in after.items() for use, count in counts.items() if count > before[name][use]]
+    missed = [(name, use) for name, use in uses if (listed.get(name, {}).get(use) or 0) < earliest_ms]
+    refuse(Rule.FALSE_WORD, "vltava topic-usage", [(use, listed.get(name, name)) for name, use in missed])
+    unused = [listed[name] for name, _ in uses if (listed[name]["unusedSince"] or earliest_ms) < earliest_ms]
+    refuse(Rule.FALSE_WORD, "vltava topic-usage", unused)
 
 
 @act()
