@@ -27,7 +27,7 @@ def note_checksums(release: Path) -> None:
 
 
 @pytest.fixture
-def release(tmp_path):
+def release(tmp_path: Path) -> Path:
     folder = tmp_path / "release"
     folder.mkdir()
     (folder / "NOTICE").write_text("as released")
@@ -38,7 +38,7 @@ def release(tmp_path):
 
 def drill(release: Path, key: str = "publisher.pub") -> str:
     """What it prints. It always fails, at the latest when it looks for the program."""
-    command = [TOP / "scripts/drill", "release", release]
+    command = [str(TOP / "scripts/drill"), "release", str(release)]
     variables = os.environ | {"PUBLIC_KEY": key}
     ended = subprocess.run(command, cwd=release.parent, env=variables, check=False, capture_output=True, text=True)
     assert ended.returncode != 0
@@ -51,12 +51,12 @@ def passes_the_manuals_check(release: Path) -> bool:
     return subprocess.run(["bash", "-ec", commands], cwd=release, check=False).returncode == 0
 
 
-def test_an_unchanged_release_passes(release):
+def test_an_unchanged_release_passes(release: Path) -> None:
     assert PASSED in drill(release)
     assert passes_the_manuals_check(release)
 
 
-def test_a_changed_file_is_refused(release):
+def test_a_changed_file_is_refused(release: Path) -> None:
     (release / "NOTICE").write_text("changed")
     assert "the files differ" in drill(release)
     assert not passes_the_manuals_check(release)
@@ -66,12 +66,12 @@ def test_a_changed_file_is_refused(release):
     assert not passes_the_manuals_check(release)
 
 
-def test_an_added_file_is_refused(release):
+def test_an_added_file_is_refused(release: Path) -> None:
     (release / "other").write_text("added")
     assert "the files differ" in drill(release)
 
 
-def test_a_wrong_or_missing_signature_is_refused(release):
+def test_a_wrong_or_missing_signature_is_refused(release: Path) -> None:
     sign(release, "stranger")
     assert "is not signed with the key" in drill(release)
     assert not passes_the_manuals_check(release)
@@ -80,5 +80,5 @@ def test_a_wrong_or_missing_signature_is_refused(release):
     assert "is not signed with the key" in drill(release)
 
 
-def test_a_signature_is_not_skipped(release):
+def test_a_signature_is_not_skipped(release: Path) -> None:
     assert "name the publisher's public key" in drill(release, key="")

@@ -96,7 +96,7 @@ impl Segment {
 
     /// Syncs the index files. Entries that there was no room for are written first.
     ///
-    /// It adds no entry: it runs beside the writer, and the segment may be the active one of a log that was just opened.
+    /// It adds no entry: it runs beside the writer, and the segment may still be the active one.
     pub(crate) fn sync_indexes(&self) -> Result<(), Error> {
         ignore_shortage(self.write_index_entries())?;
         let files = &*self.place.files;
