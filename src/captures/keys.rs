@@ -63,12 +63,21 @@ pub(crate) struct Arrivals {
     keys: HashSet<(Oid, u32)>,
     /// Whether there were further keys.
     has_lost_count: bool,
+    /// The tables whose rows may have got keys in changes that somebody else has written.
+    unseen_tables: HashSet<Oid>,
 }
 
 impl Arrivals {
-    /// For a transaction whose first changes an earlier session has written.
-    pub(crate) fn after_part_of(transaction: Lsn) -> Self {
-        Self { transaction, has_lost_count: true, ..Self::default() }
+    /// Notes a new row of `table` that an earlier session or a connector has written.
+    pub(crate) fn note_unseen(&mut self, transaction: Lsn, table: Oid) {
+        self.enter(transaction);
+        self.unseen_tables.insert(table);
+    }
+
+    fn enter(&mut self, transaction: Lsn) {
+        if self.transaction != transaction {
+            *self = Self { transaction, ..Self::default() };
+        }
     }
 
     /// Notes a change. Returns whether it gives up a key that another row may have.
@@ -79,9 +88,7 @@ impl Arrivals {
         old: Option<&Row>,
         new: Option<&Row>,
     ) -> bool {
-        if self.transaction != transaction {
-            *self = Self { transaction, ..Self::default() };
-        }
+        self.enter(transaction);
         let [left, taken] = [old, new].map(|row| row.map(|row| (table.oid, key_sum(table, row))));
         if left == taken {
             return false;
@@ -91,7 +98,8 @@ impl Arrivals {
         if !self.has_lost_count {
             self.keys.extend(taken);
         }
-        left.is_some_and(|key| self.has_lost_count || self.keys.contains(&key))
+        let is_unknown = self.has_lost_count || self.unseen_tables.contains(&table.oid);
+        left.is_some_and(|key| is_unknown || self.keys.contains(&key))
     }
 }
 
@@ -158,5 +166,17 @@ mod tests {
         assert!(!shift(1, "2", "2"));
         assert!(shift(1, "2", "3"));
         assert!(!shift(2, "3", "4"));
+    }
+
+    #[test]
+    fn the_written_part_of_a_transaction_puts_only_its_own_tables_in_doubt() {
+        let table = with_columns(&["place"]);
+        let row = vec![Cell::Text("1".into())];
+        let mut arrivals = Arrivals::default();
+        arrivals.note_unseen(1, table.oid + 1);
+        assert!(!arrivals.note(1, &table, Some(&row), None));
+        arrivals.note_unseen(1, table.oid);
+        assert!(arrivals.note(1, &table, Some(&row), None));
+        assert!(!arrivals.note(2, &table, Some(&row), None));
     }
 }

@@ -107,6 +107,24 @@ def test_a_migration_is_harmless_or_is_reported_and_then_repaired(capture: Captu
     until("the column has the new values", lambda: capture.node.readers.sql(query) == [{"cups": "1 cups"}])
 
 
+def test_a_transaction_that_is_resumed_puts_no_other_deferrable_key_in_doubt(capture: Capture) -> None:
+    database = capture.database
+    database.sql("CREATE TYPE seats_state AS ENUM ('open')")
+    database.sql(DEFERRABLE.format("seats"), "INSERT INTO seats VALUES (1)")
+    publish_all(database)
+    capture.create("--set=repair.automatically=false")
+    verify(capture, 0)
+    database.sql("INSERT INTO orders VALUES (10, 'tea', 1)")
+    capture.until_equal()
+
+    # The first change of `seats` needs the catalog, so the session ends there, after it has committed the order.
+    is_for_catalog = f"usename = '{capture.name}' AND backend_type = 'client backend'"
+    cut = f"SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE {is_for_catalog}"
+    database.sql(cut, "BEGIN", "INSERT INTO orders VALUES (11, 'tea', 1)", "DELETE FROM seats", "COMMIT")
+    until("the deletion arrives", lambda: ("d", 1) in capture.operations("seats"))
+    assert doubted(capture) == []
+
+
 def test_a_table_without_a_copy_is_named_and_never_passes_a_check(capture: Capture) -> None:
     database = capture.database
     database.sql("CREATE TABLE dropped (id int PRIMARY KEY)", "CREATE TABLE late (id int)")

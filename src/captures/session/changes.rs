@@ -172,7 +172,12 @@ impl Session<'_> {
 
     async fn take_change(&mut self, change: &Change) -> Result<()> {
         self.follow_partition_of(change.table).await?;
-        let Some(source) = self.count_change(change.lsn)? else { return Ok(()) };
+        let Some(source) = self.count_change(change.lsn)? else {
+            if let (Some(transaction), Some(_)) = (&self.transaction, &change.new) {
+                self.upkeep.watch.arrivals.note_unseen(transaction.begin.commit_lsn, change.table);
+            }
+            return Ok(());
+        };
         let outcome = self.write_change(change, source).await;
         self.conclude_change(change.table, outcome).await
     }

@@ -10,7 +10,6 @@ use super::targets::Target;
 use super::watching::Watch;
 use crate::doubts::Pace;
 use crate::failure::{Failure, Result};
-use crate::keys::Arrivals;
 use crate::mismatches::Mismatch;
 use crate::postgres::Lsn;
 use crate::tables::Occasion;
@@ -61,9 +60,6 @@ impl Session<'_> {
         self.list_tables(occasion).await?;
         self.check_expressions()?;
         self.tables.hidden.note_complete();
-        if let Some(partial) = self.position.partial {
-            self.upkeep.watch.arrivals = Arrivals::after_part_of(partial.commit_lsn);
-        }
         // The time of the first scheduled check must not move with each restart.
         if self.options.check_interval_ms.is_some() && !self.options.checks_at_once {
             self.position.checked_at.get_or_insert(self.job.now());

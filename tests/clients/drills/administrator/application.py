@@ -42,7 +42,11 @@ class Application:
         tables = [it for it in self.tables if not it.parent and it.name not in self.avoided | {PULSE}]
         if not tables:
             return
-        statements = [self.change(self.dice.choice(tables)) for _ in range(self.dice.randint(1, 3))]
+        chosen = self.dice.choices(tables, k=self.dice.randint(1, 3))
+        # A deferrable key that one transaction inserts and deletes is rightly a doubt, so only acts may do that.
+        statements = [
+            self.change(it) for index, it in enumerate(chosen) if it.has_strict_key or it not in chosen[:index]
+        ]
         ending = "COMMIT" if self.dice.random() < 0.9 else "ROLLBACK"
         try:
             self.session.run("BEGIN", "SET LOCAL lock_timeout = '200ms'", *statements)
