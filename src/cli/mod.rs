@@ -68,6 +68,7 @@ the server
   link check                       say what would go wrong in a fail-over to this cluster
   undo [ACT]                       bring back deleted topics, records, offsets and ACLs, or erase them for good
   dead-letters QUEUE               show what share groups have given up, and send it back to its topic
+  replay                           copy the records that a search finds to another topic, each of them once
   why QUESTION                     explain the state of a group, a partition or a permission, and what to do
   events                           show what has happened in a cluster, when, and who did it
   clients                          list the clients by what they cost, or the writers and readers of a topic

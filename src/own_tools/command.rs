@@ -72,11 +72,14 @@ pub(crate) fn run(
     args: &[String],
     work: impl AsyncFnOnce(&Parsed, &mut Cluster) -> Result<i32, Failure>,
 ) -> i32 {
-    execute(program, args, async |parsed| {
-        let cluster = tool::cluster_of(parsed, parsed.value("command-config"))
-            .map_err(|thrown| Failure { code: MISREAD, ..thrown.into() })?;
-        work(parsed, &mut cluster.within(TIME_LIMIT)).await
-    })
+    execute(program, args, async |parsed| work(parsed, &mut cluster_of(parsed)?).await)
+}
+
+/// The cluster that the options name.
+pub(crate) fn cluster_of(parsed: &Parsed) -> Result<Cluster, Failure> {
+    let cluster = tool::cluster_of(parsed, parsed.value("command-config"))
+        .map_err(|thrown| Failure { code: MISREAD, ..thrown.into() })?;
+    Ok(cluster.within(TIME_LIMIT))
 }
 
 /// As `run`, for a command that finds its cluster itself, or needs none.

@@ -27,6 +27,7 @@ mod master_keys;
 mod mirrors;
 mod profiles;
 mod rebalance;
+mod replay;
 mod roll;
 mod rolling;
 mod schemas;
@@ -50,6 +51,7 @@ pub static TOOLS: &[Command] = &[
     ("drain", drain::run),
     ("undo", undo::run),
     ("dead-letters", dead_letters::run),
+    ("replay", replay::run),
     ("rebalance", rebalance::run),
     ("roll", roll::run),
     ("kubernetes", kubernetes::run),

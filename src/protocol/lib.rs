@@ -50,9 +50,6 @@ pub mod text;
 // The commands and the SQL that messages advise.
 pub mod advice;
 
-/// The search for a text, or for a field of JSON.
-pub mod field;
-
 // The encoding of certificates, of keys, and of Kerberos.
 pub mod der;
 

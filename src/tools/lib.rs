@@ -11,6 +11,7 @@
 //! * `convention.rs`: Kafka's exit codes under Kafka's names.
 //! * `output.rs` prints, and `exception.rs` has errors.
 //! * `clients/`: Java's client properties, and the client of the schema registry.
+//! * `search.rs` reads the conditions of a search for records.
 //! * `reassignments/` moves replicas, and throttles the moves.
 
 pub mod argparse;
@@ -27,6 +28,7 @@ pub mod profiles;
 pub mod progress;
 pub mod reassignments;
 pub mod releases;
+pub mod search;
 pub mod secrets;
 pub mod time;
 pub mod tool;

@@ -6,11 +6,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use vltava_network::http::Job;
-use vltava_protocol::wire::records::Record;
 use vltava_registry::Request;
 use vltava_registry_actor::Registry;
 use vltava_requests::api::schemas::Caller;
-use vltava_schemas::catalog::{self, Cache, Catalog, Part, Refusal, Source};
+use vltava_schemas::catalog::{self, Cache, Catalog, Refusal, Source};
 
 /// This broker's schema registry, together with the user whose rights apply to each call.
 pub(crate) struct Local {
@@ -26,14 +25,6 @@ pub(crate) fn schemas(registry: &Registry, caller: &Caller) -> Schemas {
     // The cache only saves the parsing, so all users and listeners can share it.
     static CACHE: LazyLock<Cache> = LazyLock::new(Cache::default);
     Catalog::new(Local { registry: registry.clone(), caller: caller.clone() }, CACHE.clone())
-}
-
-/// Returns the value of the record header that carries the schema id of `part`, if there is such a
-/// header, and the bytes of `part` itself. Returns `None` if that key or value is null.
-pub(crate) fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a [u8])> {
-    let data = if part == Part::Key { record.key } else { record.value }?;
-    let header = record.headers.filter(|header| header.key == part.header()).last();
-    Some((header.and_then(|header| header.value), data))
 }
 
 impl Local {

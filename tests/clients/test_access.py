@@ -227,7 +227,7 @@ def test_requests_that_would_grow_are_refused(node: AccessNode) -> None:
     draft = {"subject": "x", "type": "AVRO", "schema": '"int"'}
     assert bob.ask("schema-check", **draft).status == 403
     assert bob.ask("schema-check", **draft, references=[{"": 0}] * 300_000).status == 413
-    assert bob.ask("messages", topic="x", find="x" * 50_000, **OLDEST).status == 413
+    assert bob.ask("messages", topic="x", conditions={"texts": ["x" * 50_000]}, **OLDEST).status == 413
     assignments = {"topic_name": "x", "replicas_assignments": dict.fromkeys(range(60_000), (1,))}
     assert node.web("bob").call("POST", f"{admin.cluster()}/topics", assignments).status == 413
 

@@ -57,19 +57,23 @@ def avro(schema_id: int, *texts: str) -> bytes:
     return data
 
 
-def found(console: Console, start: str, **search: Any) -> tuple[list[tuple[int, int]], set[str]]:
+def found(console: Console, start: str, topic: str = "items", **conditions: Any) -> tuple[list[Any], set[str]]:
     """The places of all matches, page by page, and the reasons for skipped records."""
     places: list[tuple[int, int]] = []
     reasons: set[str] = set()
     onward, asked = "after" if start == "oldest" else "before", {"from": start}
     while True:
-        page = console.ok("POST", "/api/messages", {"topic": "items", **search, **asked})
+        page = console.ok("POST", "/api/messages", {"topic": topic, "conditions": conditions, **asked})
         places += [(record["partition"], record["offset"]) for record in page["records"]]
         reasons |= {page["skipped"]} - {None}
         if page["over"]:
             return sorted(places), reasons
         assert page[onward] != asked.get("edges"), "the search does not advance"
         asked = {"from": onward, "edges": page[onward]}
+
+
+def named(**values: str) -> list[dict[str, str]]:
+    return [{"name": name, "value": value} for name, value in values.items()]
 
 
 def test_a_search_by_field_finds_each_match_once(node: AccessNode) -> None:
@@ -86,13 +90,13 @@ def test_a_search_by_field_finds_each_match_once(node: AccessNode) -> None:
     assert producer.flush(60) == 0
     rare = [place for place in places if place[1] % 7 == 0]
     for start in ("oldest", "newest"):
-        assert found(admin, start, field="kind", find="RARE", ignoreCase=True) == (rare, set())
-    assert found(admin, "oldest", field="kind", find="RARE") == ([], set())
-    assert found(admin, "newest", field="n", find="59", within="key") == ([(0, 59), (1, 59)], set())
+        assert found(admin, start, fields=named(kind="RARE"), ignoreCase=True) == (rare, set())
+    assert found(admin, "oldest", fields=named(kind="RARE")) == ([], set())
+    assert found(admin, "newest", keyFields=named(n="59")) == ([(0, 59), (1, 59)], set())
 
     producer.produce("items", avro(999, "rare", ""), partition=0)
     assert producer.flush(60) == 0
-    matches, reasons = found(admin, "oldest", field="kind", find="nothing")
+    matches, reasons = found(admin, "oldest", fields=named(kind="nothing"))
     assert matches == [] and "999" in reasons.pop()
 
 
@@ -103,7 +107,7 @@ def test_a_backward_search_advances_through_large_records(node: AccessNode) -> N
     for offset in range(700):
         producer.produce("large", (b"needle" if offset in (3, 690) else b"") + b"x" * 100_000, partition=0)
     assert producer.flush(60) == 0
-    assert found(node.console("admin"), "newest", topic="large", find="needle") == ([(0, 3), (0, 690)], set())
+    assert found(node.console("admin"), "newest", topic="large", texts=["needle"]) == ([(0, 3), (0, 690)], set())
 
 
 def test_typed_records_are_encoded_by_the_schemas_of_their_topic(node: AccessNode) -> None:

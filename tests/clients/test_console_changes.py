@@ -317,6 +317,32 @@ def test_dead_letters_are_decoded_and_each_record_is_counted_once(site: Site, pa
     assert site.tools.run("get-offsets --topic jobs") == "jobs:0:6\n"
 
 
+def test_the_records_of_a_search_are_replayed_once(site: Site, page: Browser) -> None:
+    orders = [{"customer": name, "state": state} for name in ("acme", "ACME") for state in ("failed", "paid")]
+    site.write("sales", *map(json.dumps, orders))
+    site.write("sales-retry")
+    page.open("topics/sales")
+    page.find(".conditions summary").click()
+    page.find("[name=fields]").send_keys("customer=acme\nstat=failed")
+    page.button("Search").click()
+    page.shows("No searched record has the field stat in its value. Did you mean state?")
+    page.find("[name=fields]").clear()
+    page.find("[name=fields]").send_keys("customer=acme\nstate=failed")
+    page.button("Search").click()
+    page.shows("1 record")
+
+    page.button("Replay").click()
+    page.find("[name=destination]").send_keys("sales-retry", Keys.ENTER)
+    page.shows('"customer": "acme", "state": "failed"', "[aria-label='records to copy']")
+    page.button("Copy 1 record").click()
+    page.shows("1 record to sales-retry", "dialog")
+    page.submit("Copy")
+    page.shows("1\ncopied\n0")
+    page.button("Show the plan").click()
+    page.shows("0\nto copy\n1\ncopied by other replays")
+    assert site.tools.run("get-offsets --topic sales-retry") == "sales-retry:0:1\n"
+
+
 @pytest.mark.parametrize("button", ["Delete", "Send a record"])
 def test_a_double_click_on_a_slow_network_opens_one_dialog(site: Site, page: Browser, button: str) -> None:
     topic = f"double-{button.split()[0]}"

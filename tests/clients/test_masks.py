@@ -201,13 +201,40 @@ def test_rest_and_the_console_show_and_find_only_with_the_right(site: MaskedSite
                 break
         assert found[0]["value"] == {"name": "person 0", "ssn": ssn}
         console = Console(site.console.port).log_in(user=user, password=user)
-        for search in ({}, {"find": SECRET}, {"find": SECRET, "field": "ssn"}):
-            records = console.ask("messages", topic="pages", **{"from": "oldest"}, **search).body["records"]
+        for search in ({}, {"texts": [SECRET]}, {"fields": [{"name": "ssn", "value": SECRET}]}):
+            records = console.ask("messages", topic="pages", **{"from": "oldest"}, conditions=search).body["records"]
             assert len(records) == int(bool(ssn) or not search)
             assert all(base64.b64decode(one["value"]["data"]) == person(schema_id, 0, ssn) for one in records)
             assert ssn or SECRET not in json.dumps(records)
         copy = console.ask("message-send-again", topic="pages", partition=0, offset=0, timestamp=BEGIN)
         assert copy.status == 200 if ssn else "is masked" in copy.body["message"], copy
+
+
+def test_a_replay_leaves_masks_and_encryption_behind_only_with_consent(site: MaskedSite) -> None:
+    schema_id = site.masked("replayed", settings={"encryption.key": "encrypted"})
+    site.put("replayed", people(schema_id, 2))
+    site.run("topics", "--create", "--topic=bare", "--replica-assignment=1")
+    site.topic("bare").until_led_by(1)
+
+    def replay(user: str, *options: str) -> str:
+        login = (f"--bootstrap-server={site.user_address}", f"--command-config={site.file_of(user)}")
+        done = tool("replay", *login, "--topic=replayed", "--to=bare", "--execute", *options)
+        return f"{done.returncode} {done.stdout}{done.stderr}"
+
+    assert re.match("1 .*is encrypted, and bare is not", replay("ann", "--allow-unmasked"))
+    assert re.match("1 .*has masked fields", replay("ann", "--allow-unencrypted"))
+    consent = ("--allow-unencrypted", "--allow-unmasked")
+    assert re.match("1 Copied 0 records.*\n.*masked for you: 2 records", replay("bob", *consent))
+    assert re.match("0 Copied 0 records.*\n.*which a search cannot see", replay("bob", *consent, f"--find={SECRET}"))
+
+    # The console's steps check again, since their plan comes from the browser.
+    console = Console(site.console.port).log_in(user="ann", password="ann")
+    order = {"source": "replayed", "destination": "bare", "mode": "send", "allowUnmasked": True}
+    plan = console.ask("replay-plan", **order, allowUnencrypted=True).body["plan"]
+    assert "is encrypted" in console.ask("replay-steps", order=order, plan=plan).body["message"]
+
+    assert replay("ann", *consent, f"--find={SECRET}").startswith("0 Copied 2 records")
+    assert read_as(site, "bob", "bare") == people(schema_id, 2)
 
 
 def test_the_command_and_the_console_list_the_masked_fields(site: MaskedSite, tmp_path: Path) -> None:

@@ -135,6 +135,14 @@ interface Message {
 interface RecordList { topic: string; as: string; opened: Set<string>; sent(sending: Promise<boolean>): Promise<void> }
 interface Edges { before?: Record<string, Long>; after?: Record<string, Long> }
 
+interface Named { name: string; value: string | null }
+interface Conditions {
+  partitions: number[]; since: number | null; until: number | null; key: string | null; texts: string[]; within: string;
+  fields: Named[]; keyFields: Named[]; headers: Named[]; ignoreCase: boolean;
+}
+interface ReplayOrder { source: string; destination: string; conditions: Conditions; again: string; mode: "preview" | "send" }
+interface ReplaySample { partition: number; offset: Long; timestamp: Long; key: string | null; value: string | null }
+
 interface LetterOrder { queue: string; filter: object; mode: "preview" | "send" }
 interface LetterSpan { next: Long; end: Long }
 interface LetterSample {
@@ -232,7 +240,12 @@ interface Answers {
   "keys-stop": object;
   "amounts": { values: Texts };
   "configs": { configs: Config[] };
-  "messages": Edges & { records: Message[]; unfinished: number[]; over: boolean; skipped?: string | null };
+  "messages": Edges & { records: Message[]; unfinished: number[]; over: boolean; skipped?: string | null; hints: string[] };
+  "replay-plan": { plan: { notes: string[] }; left: Long };
+  "replay-steps": Answers["replay-plan"] & {
+    report: { ready: number; copied: number; samples: ReplaySample[] };
+    copiedBefore: number; notes: string[]; isWaiting: boolean; failure: string | null;
+  };
   "message": Message;
   "message-schemas": Record<PieceName, OfferedSchema[]>;
   "schemas": SchemaSettings & { subjects: Subject[] | null };
@@ -291,6 +304,7 @@ interface Changes {
   "mirror-change": unknown;
   "group-commit": unknown;
   "dead-letter-step": Answers["dead-letter-step"];
+  "replay-steps": Answers["replay-steps"];
   "act-undo": Answers["act-undo"];
 }
 

@@ -117,6 +117,13 @@ impl Formatter {
         Self { search, ..self }
     }
 
+    /// Tells the user why the search may have missed records, if there is one.
+    pub(super) fn report_search(&self) {
+        if let Some(search) = &self.search {
+            search.report();
+        }
+    }
+
     /// Whether the message matches the search, if there is one.
     pub(super) fn wants(&self, message: &Message<'_>) -> bool {
         self.search.as_ref().is_none_or(|search| search.wants(message))

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::formatter::Message;
 use super::schemas::Decoding;
-use vltava_schemas::catalog::{Part, Style, id_text};
+use vltava_schemas::catalog::{Part, id_text};
 use vltava_schemas::framing::SchemaId;
 
 /// Formats a record as a line of JSON, including the line break.
@@ -39,7 +39,7 @@ fn decoded_fields(
 ) -> Option<String> {
     let name = part.name();
     let bytes = bytes?;
-    let (decoded, is_first) = decoding?.read(message, part, Style::Exact)?;
+    let (decoded, is_first) = decoding?.read(message, part)?;
     let id = match decoded.id {
         SchemaId::Id(id) => Value::from(id),
         guid @ SchemaId::Guid(_) => id_text(guid).into(),

@@ -56,6 +56,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
     let (count, code) = tool::run(consume(&options, &formatter));
 
+    formatter.report_search();
     complain(&format!("Processed a total of {count} messages\n"));
     if options.prints_shutdown {
         vltava_tools::say("shutdown_complete\n");
@@ -82,7 +83,7 @@ async fn consume(options: &Options, formatter: &Formatter) -> (u64, i32) {
     // A range such as `--last 10` positions the consumer, and gives a `Window`, which lets only the
     // records of the range through and tells when all have passed. The default window has no
     // limits.
-    let opened = match options.range {
+    let opened = match &options.range {
         Some(range) => range.open(options.consumer.clone()).await,
         None => Ok((Consumer::new(options.consumer.clone()), Window::default())),
     };

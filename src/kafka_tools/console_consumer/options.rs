@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::formatter::Formatter;
 use super::range::Range;
-use super::search::{self, Search};
+use super::search::Search;
 use crate::clients::consumer::settings::Settings;
 use vltava_client::connection::Purpose;
 use vltava_client::consumer::{Start, Subject};
@@ -13,6 +13,7 @@ use vltava_protocol::types::PartitionId;
 use vltava_tools::clients::registry;
 use vltava_tools::clients::registry_choice;
 use vltava_tools::options::{Exception, Given, Stop, Usage};
+use vltava_tools::search;
 use vltava_tools::tool::{self, Properties, property};
 
 /// A valid command line.
@@ -61,7 +62,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     // A range, such as `--since` or `--exit-at-end`, starts at the beginning unless the user says
     // otherwise.
     let named_group = group(&given, &consumer, "consumer.config")?;
-    let range = Range::parse(&given, named_group.is_some())?;
+    let conditions = given.conditions().map_err(Stop::Usage)?;
+    let range = Range::parse(&given, &conditions, named_group.is_some())?;
     let from_beginning =
         from_beginning || (range.is_some() && property(&consumer, "auto.offset.reset").is_none());
     let purpose = if named_group.is_some() { Purpose::Work } else { Purpose::Look };
@@ -100,6 +102,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         settings.group = None;
     }
 
+    let searches = search::OPTIONS.iter().any(|name| given.has(name));
     // A negative limit means that there is none.
     let not_negative = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
     Ok(Options {
@@ -108,7 +111,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         timeout_ms: not_negative(given.number("timeout-ms")?),
         formatter: formatter(&given)?,
         skips_errors: given.has("skip-message-on-error"),
-        search: Search::parse(&given, &formatting)?,
+        search: searches.then(|| Search::new(&conditions, &formatting)).transpose()?,
         formatting,
         is_json: given.has("json"),
         prints_shutdown: given.has("enable-systest-events"),
@@ -124,8 +127,11 @@ fn generated_group() -> String {
 
 fn check(given: &Given) -> Result<(), Stop> {
     given.require_either(["include", "topic"])?;
-    if given.has("partition") && !given.has("topic") {
-        return Err(Stop::Usage("--partition needs --topic.".to_owned()));
+    given.exclude("partitions", &["partition", "all-partitions"])?;
+    for name in ["partition", "partitions"] {
+        if given.has(name) && !given.has("topic") {
+            return Err(Stop::Usage(format!("--{name} needs --topic.")));
+        }
     }
     if given.has("offset") && !given.has("partition") {
         return Err(Stop::Usage("--offset needs --partition.".to_owned()));

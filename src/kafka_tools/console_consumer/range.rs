@@ -14,12 +14,14 @@ use crate::clients::consumer::settings::Settings;
 use vltava_client::consumer::{Reset, Start, Subject};
 use vltava_client::offsets::{self, EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster};
+use vltava_operations::records::reading::offsets_at;
+use vltava_operations::search::Conditions;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_tools::options::{Exception, Given, Stop};
-use vltava_tools::time;
+use vltava_tools::search;
 use vltava_tools::tool::IncludeList;
 
 /// The factor by which each step backwards is longer than the one before.
@@ -32,14 +34,12 @@ type Offsets = BTreeMap<TopicPartition, Offset>;
 type Tail = VecDeque<(Millis, Offset)>;
 
 /// The records that the command line asks for.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Range {
     /// How many of the newest records to print, over all partitions.
     last: Option<usize>,
-    /// The earliest timestamp, inclusive.
-    since: Option<Millis>,
-    /// The latest timestamp, exclusive.
-    until: Option<Millis>,
+    /// Has the times and the partitions.
+    conditions: Conditions,
     /// The offset at which the only partition ends, exclusive.
     before_offset: Option<Offset>,
     /// Whether to stop at the end offsets that the partitions had at the start.
@@ -52,21 +52,25 @@ impl Range {
     /// Reads the range from the command line. Returns `None` if no option asks for a range. A
     /// search for records counts as a range too. `has_group` says that the user has named a
     /// consumer group.
-    pub(super) fn parse(given: &Given, has_group: bool) -> Result<Option<Self>, Stop> {
+    pub(super) fn parse(
+        given: &Given,
+        conditions: &Conditions,
+        has_group: bool,
+    ) -> Result<Option<Self>, Stop> {
         given.exclude("last", &["since", "until", "offset", "from-beginning"])?;
         given.exclude("since", &["offset", "from-beginning"])?;
         given.exclude("follow", &["exit-at-end", "before-offset"])?;
         if given.has("before-offset") && !given.has("partition") {
             return Err(Stop::Usage("--before-offset needs --partition.".to_owned()));
         }
-        let searches = super::search::OPTIONS.iter().any(|name| given.has(name));
+        let searches = search::OPTIONS.iter().any(|name| given.has(name));
         if given.has("follow") && !given.has("last") && !searches {
             return Err(Stop::Usage("--follow needs --last, or a search.".to_owned()));
         }
 
         // These options choose their own start, so they cannot be combined with a group.
         let mut seeking_options =
-            ["last", "since", "until", "before-offset"].into_iter().chain(super::search::OPTIONS);
+            ["last", "since", "until", "before-offset"].into_iter().chain(search::OPTIONS);
         let seeking_option = seeking_options.find(|name| given.has(name));
         if has_group && let Some(name) = seeking_option {
             return Err(Stop::Usage(format!("--{name} would move the offsets of the group.")));
@@ -78,14 +82,6 @@ impl Range {
         let invalid_value = |name: &str, takes: &str, text: &str| {
             Stop::Usage(format!("--{name} takes {takes}, not '{text}'."))
         };
-        let now = Clock::System.now();
-        let time = |name: &str| {
-            let takes = time::MOMENTS;
-            let read = |text| {
-                time::parse_moment(text, now).ok_or_else(|| invalid_value(name, takes, text))
-            };
-            given.value(name)?.map(read).transpose()
-        };
         let parse_count = |text: &str| {
             text.parse().map_err(|_| invalid_value("last", "a number from 0 up", text))
         };
@@ -94,15 +90,9 @@ impl Range {
             offset.ok_or_else(|| invalid_value("before-offset", "a number from 0 up", text))
         };
         let before_offset = given.value("before-offset")?.map(parse_offset).transpose()?;
-        let since = time("since")?;
-        let until = time("until")?;
-        if since.zip(until).is_some_and(|(since, until)| since >= until) {
-            return Err(Stop::Usage("--since must be earlier than --until.".to_owned()));
-        }
         Ok(Some(Self {
             last: given.value("last")?.map(parse_count).transpose()?,
-            since,
-            until,
+            conditions: conditions.clone(),
             before_offset,
             exits_at_end: given.has("exit-at-end") || searches,
             follows: given.has("follow"),
@@ -116,11 +106,16 @@ impl Range {
     /// end. Any other consumer is assigned its partitions here, and is moved to the start of the
     /// range in each.
     pub(super) async fn open(
-        self,
+        &self,
         mut settings: Settings,
     ) -> Result<(Consumer, Window), Exception> {
         let mut cluster = settings.cluster();
-        let to_read = partitions(&mut cluster, &settings).await?;
+        let Conditions { since, until, .. } = self.conditions;
+        let mut to_read = partitions(&mut cluster, &settings).await?;
+        if let Subject::Topic(topic) = &settings.subject {
+            self.conditions.check(topic, to_read.len()).map_err(Exception::plain)?;
+            to_read.retain(|place| self.conditions.has_partition(place.partition));
+        }
 
         // The range ends at the offsets that the partitions have at this moment.
         let isolation = i8::from(settings.committed_only);
@@ -135,13 +130,13 @@ impl Range {
         }
         let is_bounded = self.exits_at_end
             || self.before_offset.is_some()
-            || self.until.is_some()
+            || until.is_some()
             || self.last.is_some();
         let has_end = is_bounded && !self.follows;
         let window_ends = has_end.then(|| Ends::new(ends.clone()));
         let window = Window {
-            since: self.since,
-            until: self.until,
+            since,
+            until,
             ends: window_ends,
             is_in_group: settings.group.is_some() && settings.auto_commit,
         };
@@ -152,7 +147,7 @@ impl Range {
 
         // Find the offset at which each partition starts: by `--since`, by `--offset`, or else by
         // `auto.offset.reset`. `Younger` stands for its value `by_duration`.
-        let mut starts = match (self.since, &settings.subject) {
+        let mut starts = match (since, &settings.subject) {
             (Some(since), _) => list_offsets(since).await?,
             (None, Subject::Partition(_, _, Start::Time(time))) => list_offsets(*time).await?,
             (None, Subject::Partition(_, _, Start::At(offset))) => {
@@ -253,25 +248,6 @@ async fn partitions(
             Err(Exception::plain(format!("There is no topic {topic}.{suggestion}")))
         }
     }
-}
-
-/// Looks up the offset at `time` in each of `places`, with retries.
-async fn offsets_at(
-    cluster: &mut Cluster,
-    places: &[TopicPartition],
-    time: Millis,
-    isolation: i8,
-) -> Result<Offsets, ClientError> {
-    let times = places.iter().map(|place| (place.clone(), time)).collect_map();
-    let mut topics: Vec<_> = places.iter().map(|place| place.topic.clone()).collect();
-    topics.dedup();
-    cluster
-        .retry(async |cluster: &mut Cluster| {
-            cluster.metadata(Some(&topics), false).await?;
-            let listed = offsets::list_offsets(cluster, &times, isolation).await?;
-            listed.into_iter().map(|(place, offset)| Ok((place, offset?))).collect()
-        })
-        .await
 }
 
 /// Waits until the consumer has its partitions, and moves it to `starts`.

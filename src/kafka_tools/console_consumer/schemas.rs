@@ -1,13 +1,13 @@
 //! Keys and values with a schema as JSON, with the properties of Confluent's `…MessageFormatter` classes.
 
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell};
 use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 use super::formatter::Message;
 use super::pieces::Source;
 use vltava_config::is_true;
-use vltava_protocol::wire::records::Record;
+use vltava_operations::search::framed;
 use vltava_schemas::catalog::{Catalog, Decoded, Part, Readers, Refusal, Style, id_text};
 use vltava_schemas::framing::Frame;
 use vltava_tools::clients::registry::{self, Registry, serialization};
@@ -30,17 +30,6 @@ pub(super) fn is_deserializer(class: &str) -> bool {
     name.is_some_and(|name| registry::format_of(name, "Deserializer").is_some())
 }
 
-/// Returns the value of the header with the schema id, if any, and the bytes of the record's key
-/// or value. Returns `None` if that key or value is null.
-fn schema_header_and_bytes<'a>(
-    record: &Record<'a>,
-    part: Part,
-) -> Option<(Option<&'a [u8]>, &'a [u8])> {
-    let data = if part == Part::Key { record.key } else { record.value }?;
-    let header = record.headers.filter(|header| header.key == part.header()).last();
-    Some((header.and_then(|header| header.value), data))
-}
-
 impl Decoding {
     /// Creates a decoder, or returns `None` if neither the printed keys nor the printed values have
     /// a schema.
@@ -54,20 +43,32 @@ impl Decoding {
         properties: &Properties,
     ) -> Result<Option<Self>, Exception> {
         let mut parts = Vec::new();
-        let mut registry_properties = properties.clone();
         for (part, is_printed) in [(Part::Key, prints_key), (Part::Value, prints_value)] {
-            let name = format!("{}.deserializer", part.name());
-            if is_printed && property(properties, &name).map_or(has_schemas, is_deserializer) {
+            let deserializer = property(properties, &format!("{}.deserializer", part.name()));
+            if is_printed && deserializer.map_or(has_schemas, is_deserializer) {
                 parts.push(part);
-                // Properties such as `value.deserializer.schema.registry.url` are meant for the
-                // registry too. Add them without their prefix.
-                registry_properties.extend(properties.iter().filter_map(|(given, value)| {
-                    Some((given.strip_prefix(&name)?.strip_prefix('.')?.to_owned(), value.clone()))
-                }));
             }
         }
+        Self::of_parts(parts, properties)
+    }
+
+    /// Creates a decoder of `parts`, or returns `None` if there are none.
+    pub(super) fn of_parts(
+        parts: Vec<Part>,
+        properties: &Properties,
+    ) -> Result<Option<Self>, Exception> {
         if parts.is_empty() {
             return Ok(None);
+        }
+
+        // Properties such as `value.deserializer.schema.registry.url` are meant for the registry
+        // too. Add them without their prefix.
+        let mut registry_properties = properties.clone();
+        for part in &parts {
+            let prefix = format!("{}.deserializer.", part.name());
+            registry_properties.extend(properties.iter().filter_map(|(given, value)| {
+                Some((given.strip_prefix(&prefix)?.to_owned(), value.clone()))
+            }));
         }
 
         let prints_ids = property(properties, "print.schema.ids").is_some_and(is_true);
@@ -78,6 +79,11 @@ impl Decoding {
             id_separator: prints_ids.then(|| separator.to_owned()),
             readers: RefCell::default(),
         }))
+    }
+
+    /// The schemas that [`Self::prepare`] has fetched.
+    pub(super) fn readers(&self) -> Ref<'_, Readers> {
+        self.readers.borrow()
     }
 
     pub(super) fn decodes(&self, part: Part) -> bool {
@@ -107,7 +113,7 @@ impl Decoding {
         // A damaged chunk is reported later, when it is printed.
         let _ = records.for_each_record(|_, record, _| {
             for &part in &self.parts {
-                if let Some((header, data)) = schema_header_and_bytes(record, part)
+                if let Some((header, data)) = framed(record, part)
                     && let Ok(frame) = Frame::read(header, data)
                     && seen.insert((part, frame.id))
                 {
@@ -138,18 +144,13 @@ impl Decoding {
 
     /// Decodes a record's key or value, if it has a known schema. The flag is false if it is a
     /// Protobuf message other than the first of its schema.
-    pub(super) fn read(
-        &self,
-        message: &Message<'_>,
-        part: Part,
-        style: Style,
-    ) -> Option<(Decoded, bool)> {
+    pub(super) fn read(&self, message: &Message<'_>, part: Part) -> Option<(Decoded, bool)> {
         if !self.decodes(part) {
             return None;
         }
-        let (header, data) = schema_header_and_bytes(&message.record, part)?;
+        let (header, data) = framed(&message.record, part)?;
         let decoded =
-            self.readers.borrow().decode((message.topic, part), header, data, style).ok()?;
+            self.readers.borrow().decode((message.topic, part), header, data, Style::Exact).ok()?;
         let (indexes, _) = Frame::read(header, data).ok()?.payload(decoded.format).ok()?;
         Some((decoded, matches!(indexes[..], [] | [0])))
     }
@@ -167,17 +168,14 @@ impl Decoding {
         let decode = |(header, data)| {
             self.readers.borrow().decode((message.topic, part), header, data, Style::Exact)
         };
-        let decoded = schema_header_and_bytes(&message.record, part)
-            .map(decode)
-            .transpose()
-            .map_err(|why| {
-                let Message { topic, partition, record, .. } = message;
-                let part = part.name();
-                let offset = record.offset;
-                serialization(format!(
-                    "The {part} at offset {offset} of {topic}-{partition} cannot be read: {why}"
-                ))
-            })?;
+        let decoded = framed(&message.record, part).map(decode).transpose().map_err(|why| {
+            let Message { topic, partition, record, .. } = message;
+            let part = part.name();
+            let offset = record.offset;
+            serialization(format!(
+                "The {part} at offset {offset} of {topic}-{partition} cannot be read: {why}"
+            ))
+        })?;
 
         let mut print =
             |text: Option<String>| out.extend(text.as_ref().map_or(null, String::as_bytes));

@@ -1,15 +1,13 @@
 //! Reads a dead letter, tests it against a filter, and decides which record to send for it. Pure.
 
-use bytes::Bytes;
 use regex::bytes::Regex;
 use serde::Deserialize;
 
-use super::invalid;
-use super::reading::{Original, Stored};
+use super::originals::{Original, Stored};
 use super::report::Outcome;
+use crate::records::{Content, invalid};
+use crate::search::text_pattern;
 use vltava_client::ClientError;
-use vltava_protocol::extensions::header::is_masked;
-use vltava_protocol::field::text_pattern;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::records::Record;
 
@@ -61,36 +59,6 @@ impl Again {
 pub(super) struct Origin {
     pub(super) place: TopicPartition,
     pub(super) offset: Offset,
-}
-
-/// The key, the value and the headers of a record.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Content {
-    pub(super) key: Option<Bytes>,
-    pub(super) value: Option<Bytes>,
-    pub(super) headers: Vec<(Bytes, Option<Bytes>)>,
-    /// Whether fields are hidden, so that a copy would lack them.
-    pub(super) is_masked: bool,
-}
-
-impl Content {
-    /// Copies all of `record`.
-    pub(super) fn from_record(record: &Record<'_>) -> Self {
-        let copy = Bytes::copy_from_slice;
-        let headers = record.headers.map(|header| (copy(header.key), header.value.map(copy)));
-        Self {
-            key: record.key.map(copy),
-            value: record.value.map(copy),
-            headers: headers.collect(),
-            is_masked: is_masked(record),
-        }
-    }
-
-    /// The key, the value, and the name and the value of each header.
-    pub(super) fn parts(&self) -> impl Iterator<Item = &Bytes> {
-        let headers = self.headers.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]);
-        [self.key.as_ref(), self.value.as_ref()].into_iter().chain(headers).flatten()
-    }
 }
 
 /// A record of a dead-letter queue.

@@ -8,7 +8,7 @@
 //!
 //! A step that sends works in this order:
 //!
-//! 1. It reads some letters, and the originals of those that the filter chooses (`letter`).
+//! 1. It reads some letters, and the originals of those that the filter chooses (`letter`, `originals`).
 //! 2. It leaves out what the queue's receipts show as sent (`receipts`), and what may be
 //!    forged (`trust`).
 //! 3. It writes a receipt that claims the rest, and gives way to any earlier claim.
@@ -21,7 +21,7 @@
 //! Nothing is ever deleted from a queue.
 
 mod letter;
-pub(crate) mod reading;
+mod originals;
 mod receipts;
 mod report;
 mod sending;
@@ -36,18 +36,19 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+pub use crate::records::Mode;
 pub use letter::{Again, Filter};
 pub use receipts::RECEIPTS_SUFFIX;
 pub use report::{Outcome, Report, Sample, SampleRecord};
 
-use letter::{Chosen, Content, Letter, Matcher};
-use reading::Originals;
+use crate::records::{Content, explained, invalid, reading};
+use letter::{Chosen, Letter, Matcher};
+use originals::Originals;
 use receipts::Receipts;
 use trust::Trust;
 use vltava_client::admin::topics;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster};
-use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition};
 
 /// The most letters that one step handles.
@@ -76,16 +77,6 @@ impl Span {
     pub const fn is_done(&self) -> bool {
         self.next >= self.end
     }
-}
-
-/// Whether a step changes anything.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Mode {
-    /// Only reports what would be sent.
-    Preview,
-    /// Sends the records.
-    Send,
 }
 
 /// What to do with which letters.
@@ -253,7 +244,7 @@ async fn send(
     if chosen.iter().all(|one| one.outcome != Outcome::Ready) {
         return Ok(());
     }
-    let mut producer = sending::Producer::new(cluster).await?;
+    let mut sender = sending::Sender::new(cluster).await?;
 
     // Somebody else may send the same letters at this moment. The earlier claim wins.
     receipts.claim(cluster, chosen, now).await?;
@@ -265,20 +256,7 @@ async fn send(
     hold_back_repetitions(chosen, receipts, again);
 
     let mut claimed = Vec::from_iter(chosen.iter_mut().filter(|one| one.outcome == Outcome::Ready));
-    let written = producer.send(cluster, &mut claimed, now).await;
+    let written = sender.send(cluster, &mut claimed, now).await;
     let settled = receipts.settle(cluster, claimed.iter().map(|one| &**one), now).await;
     written.and(settled)
-}
-
-/// An error that a retry would not mend.
-pub(crate) fn invalid(message: String) -> ClientError {
-    ClientError::Api(ApiError::new(ErrorCode::InvalidRequest, message))
-}
-
-/// Puts `context` before the text of a broker's error, which does not name its topic.
-pub(crate) fn explained(error: ClientError, context: &str) -> ClientError {
-    match error.code() {
-        Some(code) => ClientError::Api(ApiError::new(code, format!("{context}: {error}"))),
-        None => error,
-    }
 }

@@ -9,26 +9,19 @@
 //! and stays valid if the queue is restored under another topic id.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
 
 use super::letter::{Chosen, Letter, Origin};
 use super::report::Outcome;
-use super::{explained, invalid, reading, sending};
-use vltava_client::admin::{settings, topics};
+use crate::records::reading;
+use crate::records::receipts::{ReceiptTopic, random_key, runs_of};
 use vltava_client::offsets::LATEST;
 use vltava_client::{ClientError, Cluster};
-use vltava_protocol::error::ErrorCode;
-use vltava_protocol::random::entropy;
 use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition};
-use vltava_protocol::wire::records::BatchBuilder;
 
 /// The topic of a queue's receipts has the queue's name with this ending.
 pub const RECEIPTS_SUFFIX: &str = ".sent-back";
-const CLEANUP_POLICY: &str = "cleanup.policy";
-/// The time that the controller has to create the topic.
-const CREATE_TIMEOUT_MS: i32 = 10_000;
 
 /// Some originals in one partition.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,7 +53,7 @@ type Covered = BTreeMap<Origin, Millis>;
 
 /// One step's view of the receipts. It keeps only what concerns the step's own letters.
 pub(super) struct Receipts {
-    place: TopicPartition,
+    topic: ReceiptTopic,
     /// The key of this step's receipts.
     own_key: Vec<u8>,
     /// The origins of the step's letters, each with the id of the topic in which it was found.
@@ -80,8 +73,8 @@ impl Receipts {
     /// A view for the letters in `chosen`, which has read no receipt yet.
     pub(super) fn new(queue: &str, chosen: &[Chosen]) -> Self {
         Self {
-            place: TopicPartition::new(format!("{queue}{RECEIPTS_SUFFIX}"), 0),
-            own_key: format!("{:032x}", u128::from_be_bytes(entropy())).into_bytes(),
+            topic: ReceiptTopic::new(format!("{queue}{RECEIPTS_SUFFIX}")),
+            own_key: random_key(),
             wanted: BTreeMap::from_iter(
                 chosen.iter().map(|one| (one.letter.origin.clone(), one.topic_id())),
             ),
@@ -106,32 +99,14 @@ impl Receipts {
 
     /// Reads all receipts that were written since the last call.
     pub(super) async fn catch_up(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
-        if self.claim_offset.is_none() && !self.has_topic(cluster).await? {
+        if self.claim_offset.is_none() && !self.topic.exists(cluster).await? {
             return Ok(());
         }
 
-        let place = self.place.clone();
-        let end = reading::offset_at(cluster, &place, LATEST).await?;
-        while self.next < end {
-            let mut unreadable = None;
-            let next = reading::read(cluster, &place, self.next..end, |record, _| {
-                let key = record.key.unwrap_or_default();
-                if self.take(record.offset, key, record.value).is_err() {
-                    unreadable = Some(record.offset);
-                    return ControlFlow::Break(());
-                }
-                ControlFlow::Continue(())
-            })
-            .await?;
-
-            if let Some(offset) = unreadable {
-                return Err(invalid(format!(
-                    "The record at offset {offset} of {place} is no receipt, so it is unknown what \
-                     was sent back. To forget all receipts, delete that topic."
-                )));
-            }
-            self.next = next;
-        }
+        let topic = self.topic.clone();
+        let end = reading::offset_at(cluster, &topic.place, LATEST).await?;
+        topic.read(cluster, self.next..end, |at, key, value| self.take(at, key, value)).await?;
+        self.next = end.max(self.next);
         Ok(())
     }
 
@@ -190,7 +165,7 @@ impl Receipts {
         chosen: &[Chosen],
         now: Millis,
     ) -> Result<(), ClientError> {
-        self.prepare_topic(cluster).await?;
+        self.topic.prepare(cluster).await?;
         let uncertain = records_with(Outcome::Ready, chosen);
         let offset = self.write(cluster, Vec::new(), uncertain, now).await?;
         self.note_claim(offset);
@@ -226,52 +201,7 @@ impl Receipts {
     ) -> Result<Offset, ClientError> {
         // The brokers' clocks may be ahead of this one.
         let receipt = Receipt { until: now.max(self.newest_letter), sent, uncertain };
-        let value = serde_json::to_vec(&receipt).expect("a receipt has only texts and numbers");
-        let mut batch = BatchBuilder::new();
-        batch.append(now, Some(&self.own_key), Some(&value));
-        let batch = batch.build();
-
-        let place = &self.place;
-        let written =
-            cluster.retry(async |cluster| sending::write_once(cluster, place, &batch).await).await;
-        written.map_err(|error| explained(error, &format!("{place} takes no receipt")))
-    }
-
-    /// Whether the topic of the receipts exists.
-    async fn has_topic(&self, cluster: &mut Cluster) -> Result<bool, ClientError> {
-        let topic = &self.place.topic;
-        match topics::find(cluster, topic).await {
-            Ok(_) => Ok(true),
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(false),
-            Err(error) => Err(explained(error, &format!("The receipts in {topic} cannot be read"))),
-        }
-    }
-
-    /// Creates the topic of the receipts. If it exists, checks that it never deletes them, as far
-    /// as the user may see its settings.
-    async fn prepare_topic(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
-        let topic = &self.place.topic;
-        if self.has_topic(cluster).await? {
-            let values = settings::topic_values(cluster, [topic], &[CLEANUP_POLICY]).await?;
-            let policy = values.get(topic).and_then(|values| values.get(CLEANUP_POLICY));
-            return match policy {
-                Some(policy) if policy != "compact" => Err(invalid(format!(
-                    "The topic {topic} has {CLEANUP_POLICY}={policy}, so it would forget what was \
-                     sent back. Set {CLEANUP_POLICY}=compact."
-                ))),
-                _ => Ok(()),
-            };
-        }
-
-        let default_replicas = -1;
-        let new = topics::new(topic, 1, default_replicas, [(CLEANUP_POLICY, "compact".to_owned())]);
-        match cluster.call(&topics::create_request(vec![new], CREATE_TIMEOUT_MS)).await {
-            Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(explained(
-                error,
-                &format!("The topic {topic}, for receipts, cannot be created"),
-            )),
-            _ => Ok(()),
-        }
+        self.topic.append(cluster, || self.own_key.clone(), &receipt, now).await
     }
 }
 
@@ -288,13 +218,7 @@ fn records_with<'a>(
 
     let mut listed = Vec::new();
     for ((place, topic_id), offsets) in offsets_by_place {
-        let mut runs: Vec<(Offset, Offset)> = Vec::new();
-        for offset in offsets {
-            match runs.last_mut() {
-                Some((_, last)) if *last + 1 == offset => *last = offset,
-                _ => runs.push((offset, offset)),
-            }
-        }
+        let runs = runs_of(offsets);
         let topic = place.topic.clone();
         listed.push(Records { topic, topic_id, partition: place.partition, runs });
     }

@@ -6,13 +6,12 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::letter::Chosen;
+use crate::records::shorten;
 use vltava_protocol::types::{Millis, Offset, PartitionId};
 use vltava_protocol::wire::records::checksum;
 
 /// How many letters a report shows.
 const SAMPLES_MAX: usize = 20;
-/// How many bytes of a key, a value or a reason a sample shows.
-const SHOWN_BYTES_MAX: usize = 200;
 
 /// What has become of a chosen letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -177,11 +176,4 @@ fn sample(chosen: &Chosen, partition: PartitionId) -> Sample {
             headers: chosen.content().headers.clone(),
         },
     }
-}
-
-/// The beginning of `bytes` as text, with `…` if there is more.
-fn shorten(bytes: &[u8]) -> String {
-    let (shown, rest) = bytes.split_at(bytes.len().min(SHOWN_BYTES_MAX));
-    let ellipsis = if rest.is_empty() { "" } else { "…" };
-    format!("{}{ellipsis}", String::from_utf8_lossy(shown))
 }

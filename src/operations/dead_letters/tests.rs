@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde_json::json;
 
 use super::letter::Origin;
-use super::reading::{Original, Stored};
+use super::originals::{Original, Stored};
 use super::*;
 
 /// The time at which the letters of these tests were written.

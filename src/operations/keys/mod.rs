@@ -9,7 +9,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::{ControlFlow, Range};
 
 use serde::Deserialize;
@@ -17,22 +17,20 @@ use serde::Deserialize;
 pub use report::{Offsets, Report};
 pub use tally::{HeavyKey, Weight};
 
-use crate::dead_letters::{explained, invalid, reading};
+use crate::records::reading::{self, Isolation};
+use crate::records::{explained, invalid};
 use report::Sums;
 use tally::Tally;
 use vltava_client::admin::topics;
-use vltava_client::offsets::{EARLIEST, LATEST, list_offsets};
+use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::text::counted;
-use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition, Uuid};
+use vltava_protocol::types::{Offset, PartitionId, TopicPartition, Uuid};
 
 /// The longest list of keys.
 pub const TOP_MAX: usize = 100;
 /// A step ends after this many decompressed bytes, since a small fetch can hold very many.
 const STEP_BYTES_MAX: usize = 8 << 20;
-/// The isolation levels. With the second, a partition ends at its first open transaction.
-const UNCOMMITTED: i8 = 0;
-const COMMITTED: i8 = 1;
 
 /// Which records to count.
 #[derive(Debug, Deserialize)]
@@ -79,10 +77,14 @@ impl Count {
         }
 
         let places = Vec::from_iter(chosen.iter().map(|index| TopicPartition::new(topic, *index)));
-        let starts = offsets_at(cluster, &places, EARLIEST, UNCOMMITTED).await?;
-        let ends = offsets_at(cluster, &places, LATEST, UNCOMMITTED).await?;
+        let mut list = async |time, isolation: Isolation| {
+            let listed = reading::offsets_at(cluster, &places, time, isolation as i8).await;
+            listed.map_err(|error| explained(error, &format!("{topic} cannot be read")))
+        };
+        let starts = list(EARLIEST, Isolation::Uncommitted).await?;
+        let ends = list(LATEST, Isolation::Uncommitted).await?;
         // This comes last, or records that arrive between two requests would look undecided.
-        let stable_ends = offsets_at(cluster, &places, LATEST, COMMITTED).await?;
+        let stable_ends = list(LATEST, Isolation::Committed).await?;
 
         let mut offsets = Offsets::default();
         let mut unread = VecDeque::new();
@@ -171,31 +173,4 @@ impl Count {
             missed: self.tally.missed(),
         }
     }
-}
-
-/// Returns the offset of each of `places` at `time`, with one request to each leader.
-async fn offsets_at(
-    cluster: &mut Cluster,
-    places: &[TopicPartition],
-    time: Millis,
-    isolation_level: i8,
-) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
-    let times = BTreeMap::from_iter(places.iter().map(|place| (place.clone(), time)));
-    let attempt = async |cluster: &mut Cluster| {
-        // A retry may find other leaders.
-        if let Some(place) = places.first() {
-            topics::find(cluster, &place.topic).await?;
-        }
-        let mut offsets = BTreeMap::new();
-        for (place, offset) in list_offsets(cluster, &times, isolation_level).await? {
-            let offset =
-                offset.map_err(|why| explained(why, &format!("{place} cannot be read")))?;
-            offsets.insert(place, offset);
-        }
-        if !offsets.keys().eq(times.keys()) {
-            return Err(ClientError::Protocol("a leader has left out a partition".to_owned()));
-        }
-        Ok(offsets)
-    };
-    cluster.retry(attempt).await
 }

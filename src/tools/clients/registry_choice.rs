@@ -11,13 +11,14 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::client_config::{self, Client, ClientConfig};
-use super::registry::{self, DEFAULT_URL, URL};
+use super::registry::{self, DEFAULT_URL, Registry, URL};
+use crate::argparse::Parsed;
 use crate::convention;
 use crate::options::{Exception, Given};
-use crate::profiles::dev;
 use crate::profiles::file::Profile;
+use crate::profiles::{BROKERS, dev};
 use crate::tool::{self, Properties};
-use vltava_schemas::catalog::Source;
+use vltava_schemas::catalog::{Catalog, Source};
 
 /// The time in which brokers and registries must tell their cluster.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
@@ -38,11 +39,12 @@ pub fn complete(
         return Ok(format_properties);
     }
 
+    let searches = ["find", "field", "key-field"].iter().any(|name| given.has(name));
     // If a profile is in use, its registry is taken. Otherwise, and only if the format needs one, it
     // is that of the client properties, or else one on this machine.
     let chosen = match &given.registry {
         Some(profile) => {
-            let is_used = needs_schemas || given.has("json") || given.has("field");
+            let is_used = needs_schemas || given.has("json") || searches;
             // If the command line has replaced the profile's brokers, its registry may no longer
             // fit. Then fail if the two report different cluster ids.
             if given.is_readdressed && is_used && registry::is_named(profile) {
@@ -52,16 +54,39 @@ pub fn complete(
             // is on this machine.
             [vec![(URL.to_owned(), String::new())], profile.clone()].concat()
         }
-        None if !needs_schemas => Vec::new(),
         // The file of client properties names a registry. The Kafka client must not warn of these settings.
-        None if registry::is_named(client) && !convention::is_kafkas() => {
+        None if (needs_schemas || searches)
+            && registry::is_named(client)
+            && !convention::is_kafkas() =>
+        {
             let chosen = registry::registry_properties(client);
             client_config::accept(chosen.iter().map(|(name, _)| name));
             chosen
         }
+        None if !needs_schemas => Vec::new(),
         None => tool::run(on_this_machine(client, &format_properties))?,
     };
     Ok([chosen, format_properties].concat())
+}
+
+/// The registry in the client properties of one of our own commands, which are those of its profile
+/// unless it names a file. Returns `None` if they name no registry.
+pub async fn of_client_file(parsed: &Parsed) -> Result<Option<Catalog<Registry>>, Exception> {
+    let Some(path) = parsed.value("command-config") else { return Ok(None) };
+    let mut properties = tool::read_properties(path)?;
+    if !registry::is_named(&properties) {
+        return Ok(None);
+    }
+
+    let chosen = registry::registry_properties(&properties);
+    client_config::accept(chosen.iter().map(|(name, _)| name));
+
+    let brokers = parsed.value("bootstrap-server").unwrap_or_default();
+    if tool::property(&properties, BROKERS).is_some_and(|own| own.trim() != brokers) {
+        properties.push((BROKERS.to_owned(), brokers.to_owned()));
+        check_profile(&properties, &properties).await?;
+    }
+    registry::catalog(&chosen).map(Some)
 }
 
 /// Fails if the profile's registry reports another cluster id than the brokers do.

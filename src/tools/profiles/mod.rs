@@ -48,7 +48,7 @@ const PAIRS: [&str; 4] =
     ["command-property", "consumer-property", "producer-property", "producer-props"];
 
 /// The tools, the options and the sub-commands that change nothing.
-const READING_TOOLS: [&str; 12] = [
+const READING_TOOLS: [&str; 13] = [
     "vltava broker-api-versions",
     "vltava cluster status",
     "vltava console-consumer",
@@ -59,6 +59,7 @@ const READING_TOOLS: [&str; 12] = [
     "vltava get-offsets",
     "vltava keys",
     "vltava link",
+    "vltava replay",
     "vltava replica-verification",
     "vltava why",
 ];

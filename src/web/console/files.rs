@@ -56,6 +56,8 @@ static FILES: &[File] = files! {
     "/keys.js", SCRIPT, "keys.js";
     "/links.js", SCRIPT, "links.js";
     "/messages.js", SCRIPT, "messages.js";
+    "/conditions.js", SCRIPT, "conditions.js";
+    "/replay.js", SCRIPT, "replay.js";
     "/send.js", SCRIPT, "send.js";
     "/events.js", SCRIPT, "events.js";
     "/why.js", SCRIPT, "why.js";

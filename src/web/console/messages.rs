@@ -9,20 +9,19 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::decoded_search::{DecodedSearch, Wanted};
+use super::decoded_search::DecodedSearch;
 use super::fault::Fault;
 use super::lacks::Lacks;
-use super::records::{Filter, Within, render_record, render_with_framing};
+use super::records::{render_record, render_with_framing};
 use super::schemas::decode;
 use super::stretch::{Direction, Show, Stretch, read};
 use super::topics::{find_topic, offsets};
 use crate::local_registry::Schemas;
 use vltava_client::Cluster;
 use vltava_client::offsets::{EARLIEST, LATEST};
-use vltava_protocol::field::{Case, Field};
+use vltava_operations::search::Conditions;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::Record;
-use vltava_schemas::catalog::Part;
 
 /// The most records that one search returns.
 const RECORDS_MAX: usize = 50;
@@ -54,9 +53,9 @@ enum Origin {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Search {
     topic: String,
-    partition: Option<PartitionId>,
     from: Origin,
     #[serde(default)]
     at: i64,
@@ -64,35 +63,7 @@ pub(super) struct Search {
     edges: BTreeMap<PartitionId, Offset>,
     limit: Option<usize>,
     #[serde(default)]
-    find: String,
-    #[serde(default)]
-    within: Within,
-    /// The path of the field that must have the value `find`; empty for a search for a text.
-    #[serde(default)]
-    field: String,
-    /// Whether the value of `field` may differ from `find` in case.
-    #[serde(default, rename = "ignoreCase")]
-    ignores_case: bool,
-}
-
-impl Search {
-    /// What the search looks for; none if it lists all records.
-    fn wanted(&self) -> Result<Option<Wanted>, Fault> {
-        if self.field.trim().is_empty() {
-            let filter = Filter::new(&self.find, self.within)?;
-            return Ok(filter.is_set().then_some(Wanted::Text(filter)));
-        }
-
-        let part = match self.within {
-            Within::Any | Within::Value => Part::Value,
-            Within::Key => Part::Key,
-            Within::Headers => return Err(Fault::wrong("Only keys and values have fields.")),
-        };
-        let value = (!self.find.is_empty()).then_some(self.find.as_str());
-        let case = if self.ignores_case { Case::Ignored } else { Case::Exact };
-        let field = Field::new(self.field.trim(), value, case).map_err(Fault::too_large)?;
-        Ok(Some(Wanted::Field(field, part)))
-    }
+    conditions: Conditions,
 }
 
 /// The start offset and the end offset of each partition.
@@ -106,11 +77,12 @@ async fn fetch_bounds(
     lacks: &mut Lacks,
 ) -> Result<Bounds, Fault> {
     let topic = find_topic(cluster, &asked.topic).await?;
+    asked.conditions.check(&asked.topic, topic.partitions.len()).map_err(Fault::wrong)?;
     let chosen: Vec<_> = topic
         .partitions
         .iter()
         .map(|partition| partition.partition_index)
-        .filter(|partition| asked.partition.is_none_or(|only| only == *partition))
+        .filter(|partition| asked.conditions.has_partition(*partition))
         .collect();
     if chosen.len() > PARTITIONS_MAX {
         return Err(Fault::wrong(format!("Choose one of the {} partitions.", chosen.len())));
@@ -119,12 +91,23 @@ async fn fetch_bounds(
     let places = || chosen.iter().map(|partition| TopicPartition::new(&asked.topic, *partition));
     let begins = offsets(cluster, places(), EARLIEST, lacks).await;
     let ends = offsets(cluster, places(), LATEST, lacks).await;
+    // No record before these offsets is new enough. They are −1 where there is no such record at all.
+    let firsts_in_time = match asked.conditions.since {
+        Some(since) => offsets(cluster, places(), since.max(0), lacks).await,
+        None => BTreeMap::new(),
+    };
+
     let mut bounds = Bounds::new();
     for place in places() {
         if let (Some(begin), Some(end)) = (begins.get(&place), ends.get(&place)) {
             let begin = match (asked.from, asked.edges.get(&place.partition)) {
                 (Origin::Live, Some(shown)) if shown <= end => *begin.max(shown),
                 _ => *begin,
+            };
+            let begin = match firsts_in_time.get(&place) {
+                Some(..0) => *end,
+                Some(first) => begin.max(*first.min(end)),
+                None => begin,
             };
             bounds.insert(place.partition, (begin, *end));
         }
@@ -185,7 +168,8 @@ async fn starting_point(
 ///
 /// The response has the `records`, the offsets `before` and `after` what was read, from which the
 /// page can continue, the `unfinished` partitions that have more in this direction, and `over` if there
-/// are none. `skipped` is the reason why some records could not be decoded for the search.
+/// are none. `skipped` is the reason why some records could not be decoded for the search, and `hints`
+/// name the fields that it has not seen.
 pub(super) async fn search(
     cluster: &mut Cluster,
     asked: Search,
@@ -194,7 +178,10 @@ pub(super) async fn search(
 ) -> Result<Value, Fault> {
     // With a registry, a record that may have a schema keeps all its bytes until `decode` below.
     let render = if schemas.is_some() { render_with_framing } else { render_record };
-    let search = asked.wanted()?.map(|wanted| DecodedSearch::new(wanted, &asked.topic, schemas));
+    let mut search = None;
+    if !asked.conditions.takes_whole_partitions() {
+        search = Some(DecodedSearch::new(&asked.conditions, &asked.topic, schemas)?);
+    }
     let limit = asked.limit.unwrap_or(50).clamp(1, RECORDS_MAX);
     let bounds = fetch_bounds(cluster, &asked, lacks).await?;
     let (direction, start_edges) = starting_point(cluster, &asked, &bounds, lacks).await;
@@ -224,7 +211,7 @@ pub(super) async fn search(
 
         let listed =
             |partition, record: &Record<'_>| render(&asked.topic, partition, record, LISTED_BYTES);
-        if let Some(search) = &search {
+        if let Some(search) = &mut search {
             let may_shrink = span > 1;
             if !search.read(cluster, &mut stretches, may_shrink, &listed, &mut budget).await? {
                 // There was too much to decode at once, so repeat the round with shorter ranges.
@@ -262,14 +249,15 @@ pub(super) async fn search(
     if let Some(schemas) = schemas {
         records = decode(schemas, &asked.topic, records, LISTED_BYTES).await?;
     }
-    let skipped = search.and_then(DecodedSearch::into_skipped);
+    let findings = search.map(|search| search.findings).unwrap_or_default();
     Ok(json!({
         "records": records,
         "before": before,
         "after": after,
         "unfinished": unfinished,
         "over": unfinished.is_empty(),
-        "skipped": skipped,
+        "skipped": findings.skipped(),
+        "hints": findings.hints(),
     }))
 }
 

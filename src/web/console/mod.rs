@@ -59,10 +59,12 @@
 //! | `configs` | `type` (topic, broker, loggers), `name` | `configs`, as Kafka's |
 //! | `configs-alter` | `type`, `name`, `configs`: null removes a setting; [`seen`, `id`] | |
 //! | `amounts` | `texts` by setting, such as `7d` | their `values` as plain numbers |
-//! | `messages` | `topic`, `from`, [`partition`, `at`, `edges`, `limit`, `find`, `within`, `field`] | `records` |
+//! | `messages` | `topic`, `from`, [`at`, `edges`, `limit`, `conditions`] | `records`, `skipped`, `hints` |
 //! | `message` | `topic`, `partition`, `offset` | the whole record |
 //! | `message-send` | `topic`, [`partition`, `key`, `value`, `keyAs`, `valueAs`, `headers`] | `partition`, `offset` |
 //! | `message-send-again` | as `message`, `timestamp`, \[`tombstone`\] | `partition`, `offset` |
+//! | `replay-plan` | an order: `source`, `destination`, `conditions` and more | `plan`, the offsets `left` |
+//! | `replay-steps` | `order`, `plan`, \[`report`\] | the next `plan` and `report`, `left`, `notes`, `failure` |
 //! | `topic-details`, `group-details` | `names` | `rows`: `records` and main `settings`, or `members` |
 //! | `undo-window` | | `windowMs` |
 //! | `message-sample` | `subject`, `version`, perhaps `message` | a record with all fields as `text` |
@@ -141,6 +143,7 @@ mod progress;
 mod pulse;
 mod reassignments;
 mod records;
+mod replay;
 mod reply;
 mod reset;
 mod rights;

@@ -1,22 +1,15 @@
-//! Records for the pages: which of them a search wants, and how they look as JSON. Pure.
+//! Records for the pages: how they look as JSON. Pure.
 //!
 //! Bytes are sent as base64, and the page decodes them as its reader chooses. Long ones are truncated.
-
-use std::borrow::Cow;
-use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use regex::bytes::Regex;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::fault::Fault;
-use crate::local_registry::framed;
+use vltava_operations::search::framed;
 use vltava_protocol::extensions::header::is_masked;
-use vltava_protocol::field::text_pattern;
 use vltava_protocol::types::{OFFSETS_TOPIC, PartitionId, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_protocol::wire::records::Record;
 use vltava_protocol::wire::stored::readable;
@@ -34,83 +27,6 @@ const DECODED_BYTES_MAX: usize = 64 << 10;
 const LISTED_PARTS: usize = 16;
 /// The limit for a record's key, value and headers together in the view of one record.
 const SHOWN_BYTES_MAX: usize = 17 << 20;
-
-/// The part of a record in which the search text must occur.
-#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Within {
-    #[default]
-    Any,
-    Key,
-    Value,
-    Headers,
-}
-
-/// A search for a text, in upper or lower case.
-#[derive(Clone)]
-pub(super) struct Filter {
-    text: Option<Regex>,
-    within: Within,
-}
-
-impl Filter {
-    /// Creates a search filter. An empty text matches every record.
-    pub(super) fn new(text: &str, within: Within) -> Result<Self, Fault> {
-        if text.is_empty() {
-            return Ok(Self { text: None, within });
-        }
-        let pattern = text_pattern(text).map_err(Fault::too_large)?;
-        Ok(Self { text: Some(pattern), within })
-    }
-
-    pub(super) const fn is_set(&self) -> bool {
-        self.text.is_some()
-    }
-
-    /// The parts that are searched, and that may have a schema.
-    pub(super) const fn parts(&self) -> &'static [Part] {
-        match self.within {
-            Within::Any => &[Part::Key, Part::Value],
-            Within::Key => &[Part::Key],
-            Within::Value => &[Part::Value],
-            Within::Headers => &[],
-        }
-    }
-
-    /// Whether `bytes` have the text, as it is or with the escapes of JSON.
-    pub(super) fn is_in(&self, bytes: &[u8]) -> bool {
-        let Some(text) = &self.text else { return true };
-        text.is_match(bytes) || (bytes.contains(&b'\\') && text.is_match(&unescaped(bytes)))
-    }
-
-    pub(super) fn wants(&self, record: &Record<'_>) -> bool {
-        if !self.is_set() {
-            return true;
-        }
-        let has = |part: Within, bytes: Option<&[u8]>| {
-            (self.within == Within::Any || self.within == part)
-                && bytes.is_some_and(|bytes| self.is_in(bytes))
-        };
-        has(Within::Key, record.key)
-            || has(Within::Value, record.value)
-            || record.headers.into_iter().any(|header| {
-                has(Within::Headers, Some(header.key)) || has(Within::Headers, header.value)
-            })
-    }
-}
-
-/// Replaces the escapes of JSON, such as `\u00fc`, by their letters.
-fn unescaped(bytes: &[u8]) -> Cow<'_, [u8]> {
-    // A letter may need two escapes, so a run of them is decoded together.
-    static ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r#"(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+"#).expect("it is a valid pattern")
-    });
-    ESCAPES.replace_all(bytes, |found: &regex::bytes::Captures<'_>| {
-        let quoted = [&b"\""[..], &found[0], &b"\""[..]].concat();
-        serde_json::from_slice::<String>(&quoted)
-            .map_or_else(|_| found[0].to_vec(), String::into_bytes)
-    })
-}
 
 /// A key, value or header as JSON: its size, and at most `bytes_max` of its bytes.
 pub(super) fn piece(bytes: &[u8], bytes_max: usize) -> Value {
@@ -236,30 +152,6 @@ mod tests {
         let batch = split(&bytes).next().expect("there is one").expect("it is whole");
         let payload = batch.payload(1 << 20).expect("it unpacks");
         see(&payload.records().next().expect("there is one").expect("it is whole"));
-    }
-
-    #[test]
-    fn a_text_is_found_where_it_is_looked_for() {
-        let found = |text: &str, within: Within| {
-            let filter = Filter::new(text, within).expect("any text will do");
-            let mut wanted = false;
-            with_record(|record| wanted = filter.wants(record));
-            wanted
-        };
-        assert!(found("", Within::Key) && found("hello w", Within::Any));
-        assert!(found("hello", Within::Value) && !found("hello", Within::Key));
-        assert!(found("K1", Within::Key) && !found("k1", Within::Headers));
-        assert!(found("t-1", Within::Headers) && found("TRACE", Within::Any));
-        assert!(!found("h.llo", Within::Any), "it is a text and no pattern");
-    }
-
-    #[test]
-    fn a_text_is_found_behind_the_escapes_of_json() {
-        let has = |text: &str, json: &str| {
-            Filter::new(text, Within::Any).expect("any text will do").is_in(json.as_bytes())
-        };
-        assert!(has("ZÜR", r#""Z\u00fcrich""#) && has("a/😀", r#""a\/\ud83d\ude00""#));
-        assert!(has(r"\u00fc", r#""\u00fc""#) && !has("ü", r#""\\u00fc""#));
     }
 
     #[test]

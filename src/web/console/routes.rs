@@ -8,8 +8,8 @@ use super::lacks::Lacks;
 use super::service::Node;
 use super::{
     clients, cluster as brokers, configs, counters, dead_letters, details, emptying, encoding,
-    groups, keys, messages, mirrors, partition_sizes, permissions, reassignments, reset, rights,
-    schema_changes, schemas, sending, tenants, topics, transactions, undo,
+    groups, keys, messages, mirrors, partition_sizes, permissions, reassignments, replay, reset,
+    rights, schema_changes, schemas, sending, tenants, topics, transactions, undo,
 };
 use crate::local_registry::Schemas;
 use vltava_client::{Cluster, events};
@@ -76,6 +76,7 @@ async fn look(call: &Call<'_>, cluster: &mut Cluster, lacks: &mut Lacks) -> Resu
         "message" => messages::whole(cluster, &read(body)?, call.schemas).await,
         "message-schemas" => encoding::offered(cluster, read(body)?, call.schemas).await,
         "message-sample" => encoding::sample(call.registry()?, read(body)?).await,
+        "replay-plan" => replay::plan(cluster, &read(body)?).await,
         "dead-letter-queues" => dead_letters::queues(cluster, node).await,
         "dead-letter-spans" => dead_letters::spans(cluster, &read(body)?).await,
 
@@ -134,6 +135,7 @@ async fn change(call: &Call<'_>, cluster: &mut Cluster) -> Result<Value, Fault> 
 
         "message-send" => sending::send(cluster, read(body)?, call.schemas, now).await,
         "message-send-again" => sending::send_again(cluster, &read(body)?, now).await,
+        "replay-steps" => replay::steps(cluster, read(body)?, call.schemas, &call.node.clock).await,
         "dead-letter-step" => dead_letters::step(cluster, read(body)?, call.schemas, now).await,
 
         "schema-register" => schema_changes::register(call.registry()?, read(body)?).await,
@@ -166,6 +168,7 @@ fn needed_permission(name: &str, code: &str) -> Option<String> {
     let operation = match (resource, name) {
         // The calls for these have their own words, or need several permissions.
         (_, "actors" | "acts" | "act-undo" | "dead-letter-step" | "mirror-change") => return None,
+        (_, "replay-plan" | "replay-steps") => return None,
         ("TOPIC", "topic-create") => "Create",
         (_, "topic-delete" | "topic-empty" | "group-delete") => "Delete",
         ("TOPIC", "messages" | "message") | (_, "group-commit") => "Read",
@@ -188,7 +191,7 @@ pub(super) fn bytes_max(name: &str) -> usize {
     match name {
         "message-send" | "schema-check" | "schema-register" | "topic-create" | "configs-alter"
         | "amounts" | "group-commit" => 8 << 20,
-        "topic-empty" | "act-undo" => 512 << 10,
+        "topic-empty" | "act-undo" | "replay-steps" => 512 << 10,
         _ => 64 << 10,
     }
 }
@@ -201,6 +204,7 @@ pub(super) fn memory(name: &str) -> usize {
         | "message-sample" | "clients" | "tables" | "events" | "group-why" | "reassignments"
         | "dead-letter-step" | "captures" | "group-reset" => 24 << 20,
         "keys" | "keys-step" | "topic-usage" => 24 << 20,
+        "replay-steps" => 32 << 20,
         _ => 2 << 20,
     }
 }

@@ -10,9 +10,10 @@ use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::payload::{BASE64, Embedded};
-use crate::local_registry::{Schemas, framed};
+use crate::local_registry::Schemas;
 use vltava_client::consumer::Chunk;
 use vltava_network::http::Job;
+use vltava_operations::search::framed;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::{Part, Readers, Refusal, Source as _, Style};

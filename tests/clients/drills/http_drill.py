@@ -187,7 +187,8 @@ def much_work(node: AccessNode) -> Iterator[tuple[str, list[Request]]]:
     yield "headers", [post(f"{cluster}/topics/own.plain/records:batch", entries)]
     yield "streams", [post(f"{cluster}/topics/own.plain/records", b"{}" * 20_000, seconds=5)]
     for topic in ("own.large", "own.bombs", "own.headers"):
-        searches = [call("messages", topic=topic, find=find, **{"from": "oldest"}) for find in ("", "absent")]
+        chosen: list[dict[str, list[str]]] = [{}, {"texts": ["absent"]}]
+        searches = [call("messages", topic=topic, conditions=it, **{"from": "oldest"}) for it in chosen]
         yield f"console: {topic}", [*searches, *(call("message", topic=topic, partition=0, offset=n) for n in (0, 1))]
         urls = []
         for at in range(300):

@@ -64,6 +64,7 @@ pub static ALL: &[Program] = &[
     records::CONSOLE_PRODUCER,
     records::CONSOLE_SHARE_CONSUMER,
     records::DEAD_LETTERS,
+    records::REPLAY,
     replicas::DRAIN,
     replicas::LEADER_ELECTION,
     replicas::REASSIGN_PARTITIONS,

@@ -1,7 +1,27 @@
 //! The console producers and consumers.
 
 use super::shared::{CLIENT_CONNECTION, OWN_CONNECTION};
-use crate::help::{Program, Section, opt};
+use crate::help::{Opt, Program, Section, opt};
+
+// The conditions of a search.
+const KEY: Opt = opt("--key TEXT", "The record has exactly this key.");
+const FIND: Opt = opt(
+    "--find TEXT",
+    "The key, the value or a header contains this text, as it is stored or decoded, ignoring case. \
+     Can be repeated.",
+);
+const FIELD: Opt = opt(
+    "--field PATH=TEXT",
+    "The value has exactly this text in this field, such as to.city=Prague. * is a wildcard, and \
+     PATH alone matches any value of the field. The value must be JSON, or have a schema in the \
+     profile's schema registry. Can be repeated.",
+);
+const KEY_FIELD: Opt = opt("--key-field PATH=TEXT", "As --field, for a field of the key.").newer();
+const HEADER: Opt = opt("--header NAME=TEXT", "As --field, for a header.").newer();
+const IGNORE_CASE: Opt =
+    opt("--ignore-case", "Match the texts of fields and headers in upper and in lower case.");
+const PARTITIONS: Opt =
+    opt("--partitions N,N", "The record is in one of these partitions.").newer();
 
 const FORMAT: Section = (
     "Output",
@@ -155,17 +175,9 @@ pub const CONSOLE_CONSUMER: Program = Program::new("vltava console-consumer",
                 "Exit after the records that exist now. Unless another start is given, begin at \
                  the oldest record."),
         ]),
-        ("A search, from the oldest record to the present end", &[
-            opt("--key TEXT", "Print the records with exactly this key."),
+        ("A search for the records that meet all conditions, from the oldest to the present end", &[
+            KEY, FIND, FIELD, KEY_FIELD, HEADER, IGNORE_CASE, PARTITIONS,
             opt("--all-partitions", "Search all partitions, which is the default."),
-            opt("--find TEXT",
-                "Print the records that contain this text in the key, the value or a header, \
-                 ignoring case."),
-            opt("--field PATH=TEXT",
-                "Print the records whose value has exactly this text in this field, such as \
-                 to.city=Prague. * is a wildcard, and PATH alone matches any value of the field. \
-                 Record values must be JSON, or have a schema in the profile's schema registry."),
-            opt("--ignore-case", "With --field: match the text in upper and in lower case."),
         ]),
         FORMAT,
         ENDING,
@@ -260,3 +272,53 @@ pub const DEAD_LETTERS: Program = Program::new("vltava dead-letters",
             run does not send them again.\n\
             Exit codes: 0 if the chosen records were sent or can be sent, 1 if some cannot, 2 if \
             the command line is invalid, 3 if the cluster does not answer.");
+
+pub const REPLAY: Program = Program::new("vltava replay",
+    "Copies the records that a search finds to another topic, with their keys, headers and partitions.")
+    .examples(&[
+        ("See what would be copied",
+            "vltava replay -b localhost:9092 --topic orders --to orders-retry --since 2h --field customer=acme"),
+        ("Copy it",
+            "vltava replay -b localhost:9092 --topic orders --to orders-retry --since 2h --field customer=acme \
+             --execute"),
+    ])
+    .options(&[
+        OWN_CONNECTION,
+        ("Topics", &[
+            opt("--topic NAME", "The topic that has the records.").required(),
+            opt("--to NAME", "The topic that gets the copies. It must exist.").required(),
+        ]),
+        ("Conditions, all of which a record must meet", &[
+            KEY, FIND, FIELD, KEY_FIELD, HEADER, IGNORE_CASE, PARTITIONS,
+            opt("--since TIME",
+                "Its timestamp is this time or later: an age such as 2h, or a time such as \
+                 2026-03-01T08:00, which is in UTC without a zone."),
+            opt("--until TIME", "Its timestamp is before this time."),
+            opt("--offset OFFSET", "With one partition: it has this offset or a later one."),
+            opt("--before-offset OFFSET", "With one partition: it is before this offset."),
+        ]),
+        ("Copying", &[
+            opt("--execute", "Copy the records. Without this option, they are only shown."),
+            opt("--again NAME",
+                "Also copy the records that earlier runs have copied. Runs with the same NAME copy \
+                 each record once."),
+            opt("--keep-timestamps",
+                "Give each copy its record's timestamp instead of the present time. The destination's \
+                 retention may then delete it at once."),
+            opt("--fold-partitions",
+                "If the destination has fewer partitions, copy partition N to N modulo their number."),
+            opt("--allow-unencrypted", "Copy an encrypted topic's records to a topic that is not encrypted."),
+            opt("--allow-unmasked",
+                "Copy from a topic with masked fields, although only the destination's masks protect the copies."),
+            opt("--uncertain skip|copy",
+                "What to do with a batch of a killed run, if the destination can no longer tell whether it \
+                 has got it. The command asks for this option when it needs it."),
+            opt("--json", "Print the report as JSON, for programs."),
+        ]),
+    ])
+    .notes("The command notes in the topic DESTINATION.replayed which records it has copied. So it can be \
+            interrupted, repeated, and run twice at once, and still copies each record once. It leaves out \
+            aborted transactions.\n\
+            Exit codes: 0 if all matching records were copied or can be copied; 1 if some cannot be read or \
+            copied, or if no record has a named field or header; 2 if the command line is invalid; 3 if the \
+            cluster does not answer.");

@@ -1,7 +1,7 @@
 // The dead letters of share groups: choose some, preview them, and send their records back, as `vltava dead-letters` does.
 
 import { call, changer } from "./api.js";
-import { action, ask } from "./dialog.js";
+import { action, ask, oneAtATime } from "./dialog.js";
 import { fault, h, heading, keptInAddress, link, panel } from "./dom.js";
 import { count, number, preview as inOneLine, time, ZONE } from "./format.js";
 import { offsetLink } from "./links.js";
@@ -271,17 +271,7 @@ function showQueue(queue, signal) {
     return total;
   }
 
-  /**
-   * Does `task` unless another one is going on, and shows its error.
-   * @param {() => Promise<unknown>} task
-   */
-  async function alone(task) {
-    if (result.hasAttribute("aria-busy")) return;
-    result.setAttribute("aria-busy", "true");
-    withdrawOffer();
-    await task().catch((error) => result.replaceChildren(fault(error)));
-    result.removeAttribute("aria-busy");
-  }
+  const alone = oneAtATime(result, withdrawOffer);
 
   async function preview() {
     const filter = readFilter();

@@ -40,6 +40,22 @@ export function action(title, open, attributes = {}) {
 }
 
 /**
+ * Returns a function that does a long task unless another one is going on, and shows its error in `result`.
+ * @param {HTMLElement} result
+ * @param {Action} onbegin
+ * @returns {(task: () => Promise<unknown>) => Promise<void>}
+ */
+export function oneAtATime(result, onbegin) {
+  return async (task) => {
+    if (result.hasAttribute("aria-busy")) return;
+    result.setAttribute("aria-busy", "true");
+    onbegin();
+    await task().catch((error) => result.replaceChildren(fault(error)));
+    result.removeAttribute("aria-busy");
+  };
+}
+
+/**
  * A warning in a preview.
  * @param {string} text
  */

@@ -134,14 +134,14 @@ export function card(value, title) {
 /**
  * Sets controls from the address, and returns a function that writes them there: a search can be kept as a link.
  * A time goes there with its zone, so that the link means the same everywhere.
- * @param {Record<string, Control>} controls
+ * @param {Record<string, Control | HTMLTextAreaElement>} controls
  */
 export function keptInAddress(controls) {
   const [path, query] = location.hash.split("?");
   const given = new URLSearchParams(query);
-  /** @param {Control} control */
+  /** @param {Control | HTMLTextAreaElement} control */
   const isTime = (control) => control.type === "datetime-local";
-  /** @type {[string, Control & { selectedIndex?: number }, string][]} */
+  /** @type {[string, (Control | HTMLTextAreaElement) & { selectedIndex?: number }, string][]} */
   const all = Object.entries(controls).map(([name, control]) => [name, control, control.value]);
   for (const [name, control, usual] of all.filter(([name]) => given.has(name))) {
     const text = /** @type {string} */ (given.get(name));
@@ -149,7 +149,7 @@ export function keptInAddress(controls) {
     if (control.selectedIndex === -1) control.value = usual;
   }
 
-  /** @param {Control} control */
+  /** @param {Control | HTMLTextAreaElement} control */
   const textOf = (control) => (isTime(control) ? new Date(control.value).toJSON()?.replace(".000", "") : control.value);
   return () => {
     const changed = all.filter(([, control, usual]) => control.value !== usual);

@@ -1,16 +1,17 @@
-// The records of a topic: search, read on in both directions, watch new ones, send one.
+// The records of a topic: search, read on in both directions, watch new ones, send one, replay some.
 
+import { choice, ConditionForm, inWords } from "./conditions.js";
 import { action } from "./dialog.js";
 import { h, keptInAddress, note } from "./dom.js";
 import { Feed } from "./feed.js";
 import { ascending, count, time as timeText, ZONE } from "./format.js";
 import { built, Part } from "./live.js";
 import { exportAll, placeOf, rows } from "./record.js";
+import { replayPanel } from "./replay.js";
 import { send } from "./send.js";
 import { integer, moment } from "./typed.js";
 
 const FROM = [["newest", "Newest"], ["oldest", "Oldest"], ["offset", "Offset"], ["time", "Time"]];
-const WITHIN = [["any", "anywhere"], ["key", "in the key"], ["value", "in the value"], ["headers", "in headers"]];
 const AS = [["auto", "Automatic"], ["text", "Text"], ["json", "JSON"], ["hex", "Hexadecimal"]];
 /** So many records stay on a page that shows new ones. */
 const LIVE_MAX = 500;
@@ -24,17 +25,6 @@ const TITLES = [["Partition", true], ["Offset", true], [`Time (${ZONE})`, true],
  * The answer to a search, with the direction in which it has read, and the order in which it is listed.
  * @typedef {Answer<"messages"> & { isBackward: boolean, isNewestFirst: boolean, isLive?: boolean }} Found
  */
-
-/**
- * @param {string} label
- * @param {(string | number)[][]} options
- * @param {Action} [onchange]
- */
-function choice(label, options, onchange) {
-  /** @param {(string | number)[]} option */
-  const option = ([value, title]) => h("option", { value }, title);
-  return h("select", { "aria-label": label, onchange }, options.map(option));
-}
 
 /**
  * @param {Message} a
@@ -65,7 +55,7 @@ function completeLength(records, unfinished) {
 async function decide(read, topic, records) {
   const undecided = records.filter((record) => record.transaction === "undecided").sort((a, b) => ascending(b.offset, a.offset));
   const edges = new Map(undecided.map((record) => [record.partition, record.offset]));
-  const reading = [...edges].slice(-DECIDED_AT_ONCE).map(([partition, at]) => read("messages", { topic, partition, from: "offset", at }));
+  const reading = [...edges].slice(-DECIDED_AT_ONCE).map(([partition, at]) => read("messages", { topic, conditions: { partitions: [partition] }, from: "offset", at }));
   const decided = (await Promise.all(reading)).flatMap((answer) => answer.records).filter((one) => one.transaction !== "undecided");
   const states = new Map(decided.map((one) => [`${one.partition}:${one.offset}`, one.transaction]));
   for (const record of undecided) record.transaction = states.get(`${record.partition}:${record.offset}`) ?? "undecided";
@@ -145,32 +135,34 @@ function search(topic, numbers) {
   const from = choice("Begin at", FROM, chooseStart);
   const offset = h("input", { inputmode: "numeric", value: 0, "aria-label": "Offset", hidden: true, onchange: begin });
   const time = h("input", { type: "datetime-local", step: 1, "aria-label": "Time", hidden: true, onchange: begin });
-  const find = h("input", { type: "search", placeholder: "Text", "aria-label": "Text to find", "data-search": true });
-  const field = h("input", { type: "search", name: "field", placeholder: "Field, such as to.city", "aria-label": "Field",
-    title: "The field of the value, or of the key, that must be equal to the text. * stands for any text." });
-  const letters = choice("Case of the field", [["exact", "Field in this case"], ["ignored", "Field in any case"]]);
-  const within = choice("Where to look", WITHIN);
+  const chosen = new ConditionForm();
   const as = choice("Show as", AS, () => result.redraw());
   const live = h("input", { type: "checkbox", onchange: switchLive });
-  const keep = keptInAddress({ partition, from, offset, time, find, field, letters, within });
+  const keep = keptInAddress({ partition, from, offset, time, ...chosen.first, ...chosen.further });
+  const readConditions = () => chosen.read(partition.value === "" ? null : Number(partition.value));
+  const replay = replayPanel(topic, readConditions);
 
   /** @type {RecordList} */
   const list = { topic, opened: new Set(), get as() { return as.value; }, sent };
   /** @type {Found | undefined} */
   let shown;
-  /** What the last press of Search has asked for. */
-  let query = { topic, partition: /** @type {number | null} */ (null), find: "", field: "", ignoreCase: false, within: "any" };
+  /**
+   * What the last press of Search has asked for.
+   * @type {{ topic: string, conditions?: Conditions }}
+   */
+  let query = { topic };
 
   /** @type {Part<Found>} */
   const result = new Part((found) => {
     shown = found;
     const exportList = () => exportAll(topic, [...found.records].sort((a, b) => (found.isNewestFirst ? -1 : 1) * byTime(a, b)));
     return [
+      found.hints.map((text) => h("p", { class: "callout warn" }, text)),
       recordTable(list, found),
       h("div", { class: "bar" },
         h("button", { onclick: () => read("before", found.before) }, "Older"),
         h("button", { onclick: () => read("after", found.after) }, "Newer"),
-        summary(found, Boolean(query.find || query.field)),
+        summary(found, Boolean(query.conditions && inWords(query.conditions).length)),
         h("button", { class: "right", onclick: () => exportList().catch((error) => note(error.message)) }, "Export this list")),
     ];
   });
@@ -195,8 +187,12 @@ function search(topic, numbers) {
     keep();
     offset.hidden = from.value !== "offset";
     time.hidden = from.value !== "time";
-    const only = partition.value === "" ? null : Number(partition.value);
-    query = { topic, partition: only, find: find.value, field: field.value, ignoreCase: letters.value === "ignored", within: within.value };
+    try {
+      query = { topic, conditions: readConditions() };
+    } catch (/** @type {any} */ error) {
+      result.follow(new Feed(() => Promise.reject(error), { pauseMs: Infinity }));
+      return;
+    }
     if (live.checked) result.follow(newest(list, () => query));
     else read(from.value);
   }
@@ -224,11 +220,14 @@ function search(topic, numbers) {
     if (await sending && !live.checked) begin();
   }
 
-  const form = h("form", { class: "bar", onsubmit: begin }, partition, from, offset, time, find, field, letters, within,
-    h("button", { class: "main" }, "Search"), h("label", {}, live, "Live"), h("label", {}, "Show as", as),
-    action("Send a record", () => sent(send(topic, shown?.records ?? [])), { class: "right" }));
+  const form = h("form", { onsubmit: begin, oninput: replay.withdrawOffer },
+    h("div", { class: "bar" }, partition, from, offset, time, Object.values(chosen.first),
+      h("button", { class: "main" }, "Search"), h("label", {}, live, "Live"), h("label", {}, "Show as", as),
+      h("button", { type: "button", class: "right", onclick: replay.toggle }, "Replay"),
+      action("Send a record", () => sent(send(topic, shown?.records ?? [])))),
+    chosen.more());
   begin();
-  return [form, result.element];
+  return [form, replay.element, result.element];
 }
 
 /** @param {string} topic */

@@ -1,5 +1,6 @@
 """The acts of the other files, done in the web console. They set the same facts, and so are judged alike."""
 
+import json
 import uuid
 from collections.abc import Callable
 from functools import partial
@@ -183,6 +184,20 @@ def console_send_records(operator: Operator) -> None:
             raise Finding(Rule.FALSE_WORD, "console:message-send", f"{text} is not at {outcome.text}")
 
     patiently(check)
+
+
+@act("console:replay-steps")
+def console_replay_records(operator: Operator) -> None:
+    console = open_console(operator)
+    conditions = {"fields": [{"name": "state", "value": "failed"}]}
+    order = {"source": "sales", "destination": "sales.retry", "conditions": conditions, "mode": "send"}
+
+    def replay() -> Outcome:
+        outcome = button(operator, console, "replay-steps", order=order, **console.look("replay-plan", **order))()
+        # A call can succeed although records are left, or a step has failed.
+        return Outcome([said for said in outcome.runs if said.is_done and json.loads(said.text)["left"] == 0])
+
+    services.replay_sales(operator, replay)
 
 
 @act("console:transaction-end")

@@ -1,15 +1,17 @@
-"""Acts on all else that a cluster keeps: quotas, features, schemas, declared files, dead letters and backups."""
+"""Acts on all else that a cluster keeps: quotas, features, schemas, declared files, replays and backups."""
 
 import json
 import re
+import uuid
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from confluent_kafka import Producer
+from confluent_kafka import KafkaError, Message, Producer
 
 from drills.life.desk import NotNow
 from drills.life.operators import Operator, Outcome, act
+from drills.life.patience import patiently
 from drills.life.records import SCHEMA
 from drills.life.rules import Finding, Rule, refuse
 from drills.life.site import Site
@@ -123,6 +125,42 @@ def send_dead_letters_back(operator: Operator) -> None:
     write_dead_letter(operator)
     operator.give("dead-letters", "dlq.jobs", "--topic", "jobs", "--execute")
     read_jobs(operator)
+
+
+def replay_sales(operator: Operator, replay: Callable[[], Outcome]) -> None:
+    """Writes some sales, and has the failed ones replayed. Each must arrive in its partition once, and no other."""
+    site, name = operator.world.main, uuid.uuid4().hex
+    for topic in ("sales", "sales.retry"):
+        if not site.tool("topics", "--create", "--if-not-exists", "--topic", topic, "--partitions", 2).is_done:
+            raise NotNow
+    wanted: set[tuple[int, bytes]] = set()
+
+    def note(error: KafkaError | None, record: Message) -> None:
+        if error is None and b"failed" in (value := record.value() or b""):
+            wanted.add((record.partition() or 0, value))
+
+    producer = Producer(site.client() | {"log_level": 0, "message.timeout.ms": 5000, "enable.idempotence": True})
+    for number in range(20):
+        sale = {"id": f"{name}-{number}", "state": operator.dice.choice(["failed", "paid"])}
+        producer.produce("sales", json.dumps(sale), partition=number % 2, on_delivery=note)
+    producer.flush()
+    outcome = replay()
+
+    def check() -> None:
+        copies = Counter((partition, value) for partition, _, value in site.view.values("sales.retry", seconds=5))
+        with operator.world.journal.judging():
+            refuse(Rule.DOUBLED, "sales.retry", (copy for copy, count in copies.items() if count > 1))
+            refuse(Rule.FALSE_WORD, "a replay's choice", (copy for copy in copies if b"failed" not in copy[1]))
+        if outcome.is_done:
+            refuse(Rule.FALSE_WORD, "a replay's success", wanted - set(copies))
+
+    patiently(check)
+
+
+@act("replay")
+def replay_records(operator: Operator) -> None:
+    words = ["--topic", "sales", "--to", "sales.retry", "--field", "state=failed", "--execute"]
+    replay_sales(operator, partial(operator.give, "replay", *words))
 
 
 @act("backup", "restore")

@@ -1,129 +1,16 @@
-//! Reads letters, receipts and originals from their partitions, with the caller's permissions.
+//! Looks up the records that letters stand for, with the caller's permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 
-use super::letter::{Content, Letter, Origin};
-use super::{STEP_BYTES_MAX, explained};
+use super::STEP_BYTES_MAX;
+use super::letter::{Letter, Origin};
+use crate::records::Content;
+use crate::records::reading::read;
 use vltava_client::admin::topics;
-use vltava_client::consumer::{Chunk, gap};
-use vltava_client::offsets::{EARLIEST, list_offset};
-use vltava_client::partition::{NAMED_VERSION_MAX, Target};
-use vltava_client::{ClientError, Cluster, fetch};
-use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset, TopicPartition, Uuid};
-use vltava_protocol::wire::messages::fetch::FetchRequest;
-use vltava_protocol::wire::records::Record;
-
-/// The size of one fetch. A larger batch comes alone.
-const FETCH_BYTES: i32 = 512 << 10;
-/// The most that a batch may decompress to.
-const UNPACKED_BYTES_MAX: usize = 16 << 20;
-/// The isolation level that covers all records of a partition.
-const READ_UNCOMMITTED: i8 = 0;
-/// The isolation level with which a fetch tells which transactions were aborted.
-const READ_COMMITTED: i8 = 1;
-
-/// Returns the first offset of a partition for `EARLIEST`, and its end for `LATEST`.
-pub(super) async fn offset_at(
-    cluster: &mut Cluster,
-    place: &TopicPartition,
-    time: Millis,
-) -> Result<Offset, ClientError> {
-    cluster
-        .retry(async |cluster| {
-            cluster.find_leader(place).await?;
-            let offset = list_offset(cluster, place, time, READ_UNCOMMITTED).await;
-            offset.inspect_err(|_| cluster.forget_leader(place))
-        })
-        .await
-}
-
-/// Fetches once from the start of `range`, and calls `visit` with each record in the range until it
-/// breaks. The second argument of `visit` says whether the record's transaction was aborted.
-///
-/// Returns the offset at which to go on, which lies after the start of the range.
-pub(crate) async fn read(
-    cluster: &mut Cluster,
-    place: &TopicPartition,
-    range: Range<Offset>,
-    mut visit: impl FnMut(&Record<'_>, bool) -> ControlFlow<()>,
-) -> Result<Offset, ClientError> {
-    let fetched = cluster
-        .retry(async |cluster| {
-            let chunk = fetch_chunk(cluster, place, range.start).await;
-            chunk.inspect_err(|_| cluster.forget_leader(place))
-        })
-        .await;
-    let chunk = match fetched {
-        Ok(chunk) => chunk,
-        Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-            // Either the first records were deleted, or the range lies beyond the partition's end.
-            let log_start = offset_at(cluster, place, EARLIEST).await?;
-            return Ok(if log_start > range.start { log_start.min(range.end) } else { range.end });
-        }
-        Err(error) => return Err(explained(error, &format!("{place} cannot be read"))),
-    };
-
-    // A chunk skips aborted records. So a first pass notes the transactional records that remain.
-    let mut committed = BTreeSet::new();
-    chunk.records_within(UNPACKED_BYTES_MAX, |batch, record| {
-        if batch.is_transactional() {
-            committed.insert(record.offset);
-        }
-        ControlFlow::Continue(())
-    })?;
-
-    let next = chunk.without(None).records_within(UNPACKED_BYTES_MAX, |batch, record| {
-        if record.offset >= range.end {
-            return ControlFlow::Break(());
-        }
-        let is_aborted = batch.is_transactional() && !committed.contains(&record.offset);
-        visit(record, is_aborted)
-    })?;
-    let is_at_log_end = next <= range.start;
-    Ok(if is_at_log_end { range.end } else { next.min(range.end) })
-}
-
-/// Makes one attempt to fetch from `offset`. A chunk without records is at the partition's end, or
-/// has its position after a gap in the offsets. Records that are held back are a retriable error.
-async fn fetch_chunk(
-    cluster: &mut Cluster,
-    place: &TopicPartition,
-    offset: Offset,
-) -> Result<Chunk, ClientError> {
-    let leader_id = cluster.find_leader(place).await?;
-    let leader = cluster.node(leader_id).await?;
-    let version = leader.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;
-    let mut request = fetch::request([Target::from(place).read_from(offset, FETCH_BYTES)]);
-    request.isolation_level = READ_COMMITTED;
-    gap::ask(&mut request, version);
-
-    let partitions = fetch::partitions(leader.send(&request, version).await?)?;
-    // A throttled client gets a response without partitions.
-    let answer = partitions.into_iter().next().ok_or_else(|| held_back("a quota"))?;
-    ClientError::check(answer.error_code, None)?;
-
-    let records = answer.records.clone().unwrap_or_default();
-    let mut position = offset;
-    if records.is_empty() && offset < answer.high_watermark {
-        let stable_end = answer.last_stable_offset;
-        if offset >= stable_end {
-            return Err(held_back("an open transaction"));
-        }
-        position = gap::next_offset(&leader, place, offset..stable_end, &answer).await?;
-        if position == offset {
-            return Err(held_back("remote storage or a quota"));
-        }
-    }
-    Ok(Chunk::new(place.clone(), position, records).without(answer.aborted_transactions))
-}
-
-/// The retriable error for records that exist, but that `cause` keeps from the reader.
-fn held_back(cause: &str) -> ClientError {
-    let why = format!("{cause} holds the records back");
-    ClientError::Api(ApiError::new(ErrorCode::RequestTimedOut, why))
-}
 
 /// What is at the place that a letter names.
 #[derive(Clone, Debug)]

@@ -1,8 +1,10 @@
-//! The conditions of a search for records: a text, or a field of JSON with a given path and value. Pure.
+//! Finds a text in bytes, and a field with a given path and value in JSON. Pure.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
-use regex::{Regex, RegexBuilder};
+use regex::bytes::{Captures, Regex, RegexBuilder};
 use serde_json::value::RawValue;
 
 /// The longest text, the longest path, and the longest value. A longer one can make a search very slow.
@@ -11,17 +13,54 @@ const TEXT_BYTES_MAX: usize = 1_000;
 const DEPTH_MAX: usize = 16;
 
 /// The pattern that finds `text` anywhere, in upper or lower case.
-pub fn text_pattern(text: &str) -> Result<regex::bytes::Regex, String> {
+pub(crate) fn text_pattern(text: &str) -> Result<Regex, String> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(format!("The text to find has more than {TEXT_BYTES_MAX} bytes."));
     }
-    let mut pattern = regex::bytes::RegexBuilder::new(&regex::escape(text));
+    let mut pattern = RegexBuilder::new(&regex::escape(text));
     pattern.case_insensitive(true).build().map_err(|error| error.to_string())
+}
+
+/// Whether `bytes` have `text`, as it is or with the escapes of JSON.
+pub(super) fn has_text(text: &Regex, bytes: &[u8]) -> bool {
+    text.is_match(bytes) || (bytes.contains(&b'\\') && text.is_match(&unescaped(bytes)))
+}
+
+/// Replaces the escapes of JSON, such as `\u00fc`, by their letters.
+fn unescaped(bytes: &[u8]) -> Cow<'_, [u8]> {
+    // A letter may need two escapes, so a run of them is decoded together.
+    static ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r#"(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+"#).expect("it is a valid pattern")
+    });
+    ESCAPES.replace_all(bytes, |found: &Captures<'_>| {
+        let quoted = [&b"\""[..], &found[0], &b"\""[..]].concat();
+        serde_json::from_slice::<String>(&quoted)
+            .map_or_else(|_| found[0].to_vec(), String::into_bytes)
+    })
+}
+
+/// The pattern for the whole `value` of the field or the header `name`. `*` stands for any text.
+pub(super) fn value_pattern(
+    name: &str,
+    value: Option<&str>,
+    case: Case,
+) -> Result<Option<Regex>, String> {
+    if name.len().max(value.map_or(0, str::len)) > TEXT_BYTES_MAX {
+        return Err(format!(
+            "The name and the value of a field or a header have at most {TEXT_BYTES_MAX} bytes."
+        ));
+    }
+    let Some(value) = value else { return Ok(None) };
+
+    let parts: Vec<String> = value.split('*').map(regex::escape).collect();
+    let mut pattern = RegexBuilder::new(&format!("^{}$", parts.join("(?s-u:.)*")));
+    let pattern = pattern.case_insensitive(case == Case::Ignored).build();
+    pattern.map(Some).map_err(|error| error.to_string())
 }
 
 /// Whether a search tells upper case from lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Case {
+pub(super) enum Case {
     /// The letters must be the same.
     Exact,
     /// A letter matches in both cases.
@@ -29,8 +68,7 @@ pub enum Case {
 }
 
 /// A condition on one field.
-#[derive(Clone)]
-pub struct Field {
+pub(super) struct Field {
     /// Names with dots between them. Lists on the way count with each of their elements.
     path: String,
     value: Wanted,
@@ -39,7 +77,6 @@ pub struct Field {
 }
 
 /// The values that meet a condition.
-#[derive(Clone)]
 enum Wanted {
     /// Any value but null.
     Any,
@@ -52,27 +89,22 @@ enum Wanted {
 impl Field {
     /// Creates a condition on the field at `path`. `value` must match the field's whole text, and
     /// `*` in it stands for any text. Without a `value`, all but null matches.
-    pub fn new(path: &str, value: Option<&str>, case: Case) -> Result<Self, String> {
-        if path.len().max(value.map_or(0, str::len)) > TEXT_BYTES_MAX {
-            let why = format!("A field's name and its value have at most {TEXT_BYTES_MAX} bytes.");
-            return Err(why);
-        }
-
-        let path = path.strip_prefix("$.").unwrap_or(path).to_owned();
-        let Some(value) = value else { return Ok(Self { path, value: Wanted::Any, number: None }) };
-
-        let parts: Vec<String> = value.split('*').map(regex::escape).collect();
-        let pattern = RegexBuilder::new(&format!("(?s)^{}$", parts.join(".*")))
-            .case_insensitive(case == Case::Ignored)
-            .build()
-            .map_err(|error| error.to_string())?;
-        Ok(Self { path, value: Wanted::Text(pattern), number: value.parse().ok() })
+    pub(super) fn new(path: &str, value: Option<&str>, case: Case) -> Result<Self, String> {
+        Ok(Self {
+            value: value_pattern(path, value, case)?.map_or(Wanted::Any, Wanted::Text),
+            path: path.strip_prefix("$.").unwrap_or(path).to_owned(),
+            number: value.and_then(|value| value.parse().ok()),
+        })
     }
 
     /// Whether a record with a schema has the field with its value. `readable` is the record as the
     /// console shows it. `exact` decodes it to the JSON that the tools print, in which Avro wraps
     /// the value of a union, and a time is a number. People copy their search from either form.
-    pub fn is_in_decoded(&self, readable: &str, exact: impl FnOnce() -> Option<String>) -> bool {
+    pub(super) fn is_in_decoded(
+        &self,
+        readable: &str,
+        exact: impl FnOnce() -> Option<String>,
+    ) -> bool {
         if self.is_in(readable.as_bytes()) {
             return true;
         }
@@ -84,16 +116,17 @@ impl Field {
         if !has_path && is_at(readable, Some(&camel_case(&self.path)), &self.value, DEPTH_MAX) {
             return true;
         }
-        let wanted = match self.number {
-            _ if !has_path => self.value.clone(),
-            Some(number) => Wanted::Number(number),
+        let number = self.number.map(Wanted::Number);
+        let wanted = match &number {
+            _ if !has_path => &self.value,
+            Some(number) => number,
             None => return false,
         };
-        exact().is_some_and(|json| is_at(&json, Some(&self.path), &wanted, DEPTH_MAX))
+        exact().is_some_and(|json| is_at(&json, Some(&self.path), wanted, DEPTH_MAX))
     }
 
     /// Whether these bytes are JSON that has the field with its value.
-    pub fn is_in(&self, json: &[u8]) -> bool {
+    pub(super) fn is_in(&self, json: &[u8]) -> bool {
         serde_json::from_slice::<&RawValue>(json)
             .is_ok_and(|json| is_at(json.get(), Some(&self.path), &self.value, DEPTH_MAX))
     }
@@ -143,10 +176,10 @@ fn is_at(json: &str, rest: Option<&str>, wanted: &Wanted, depth: usize) -> bool 
         // The path goes on, but this is no object.
         (_, Some(_), _) => false,
         (Some(b'"'), None, Wanted::Text(value)) => {
-            serde_json::from_str::<String>(json).is_ok_and(|text| value.is_match(&text))
+            serde_json::from_str::<String>(json).is_ok_and(|text| value.is_match(text.as_bytes()))
         }
         // Numbers are compared as they were written, so that none is rounded.
-        (_, None, Wanted::Text(value)) => value.is_match(json),
+        (_, None, Wanted::Text(value)) => value.is_match(json.as_bytes()),
         (_, None, Wanted::Number(number)) => json.parse::<i64>() == Ok(*number),
     }
 }
@@ -197,6 +230,15 @@ mod tests {
     fn a_text_to_find_is_short() {
         assert!(text_pattern("ü.").expect("it is short").is_match("GRÜ.N".as_bytes()));
         assert!(text_pattern(&"a".repeat(TEXT_BYTES_MAX + 1)).is_err());
+    }
+
+    #[test]
+    fn a_text_is_found_behind_the_escapes_of_json() {
+        let has = |text: &str, json: &str| {
+            has_text(&text_pattern(text).expect("it is short"), json.as_bytes())
+        };
+        assert!(has("ZÜR", r#""Z\u00fcrich""#) && has("a/😀", r#""a\/\ud83d\ude00""#));
+        assert!(has(r"\u00fc", r#""\u00fc""#) && !has("ü", r#""\\u00fc""#));
     }
 
     #[test]
