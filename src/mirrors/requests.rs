@@ -159,8 +159,13 @@ async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), E
     call.check_schemas_topic(&permissions::LIFT_TAG, name).await?;
 
     let is_start = entry_of(resource, ACTION) == Some("start");
-    if is_start && !call.may_cluster(&permissions::CREATE_ANY_TOPIC).await {
-        call.check(&permissions::CREATE_TOPICS, name).await?;
+    if is_start {
+        let on_topic = &permissions::CREATE_TOPICS;
+        let denied =
+            call.not_creatable(&permissions::CREATE_ANY_TOPIC, on_topic, [name].into_iter()).await;
+        if !denied.is_empty() {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
     }
     match entry_of(resource, TRUNCATE) {
         None | Some("false") => Ok(()),

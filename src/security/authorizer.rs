@@ -281,6 +281,15 @@ impl Authorizer {
         }
     }
 
+    /// Whether Create on the cluster would let `who` create `topic`. As an ACL for all topics does, it
+    /// covers a trusted topic only for administrators and nodes.
+    pub fn cluster_covers_topic(&self, image: &Image, who: Subject<'_>, topic: &str) -> bool {
+        !self.trusted.is_changed(Operation::Create, ResourceType::Topic, topic)
+            || self.ignores_acls
+            || self.is_super_user(who.principal)
+            || self.administers(&image.acls, who)
+    }
+
     /// Whether `who` is an administrator, who could give itself any ACL, or a node.
     fn administers(&self, acls: &AclsImage, who: Subject<'_>) -> bool {
         ADMINISTERING.into_iter().any(|operation| {

@@ -133,3 +133,18 @@ def test_dropped_events_raise_a_condition(tmp_path_factory: pytest.TempPathFacto
         assert "audit-events-dropped" not in admin(node, "cluster status --json")
         connection.ask("Metadata", 4, {"topics": [{"name": f"topic-{number}"} for number in range(10_001)]})
         until("the node reports it", lambda: "audit-events-dropped" in admin(node, "cluster status --json"))
+
+
+def test_create_on_the_cluster_covers_the_clusters_own_topics_only_for_administrators(node: AccessNode) -> None:
+    def create(name: str) -> int:
+        topic = {"name": name, "num_partitions": 1, "replication_factor": 1}
+        with connect(node, "bob") as bob:
+            return bob.ask("CreateTopics", 4, {"topics": [topic], "timeout_ms": 60_000})["topics"][0]["error_code"]
+
+    admin(node, "acls --add --allow-principal User:bob --operation Create --cluster")
+    until("bob may create topics", lambda: create("of-bob") != TOPIC_DENIED)
+    assert create("_vltava_applied") == TOPIC_DENIED
+    assert "may not" in admin(node, "why acl User:bob Create topic:_vltava_applied")
+
+    admin(node, "acls --add --allow-principal User:bob --operation Alter --cluster")
+    until("an administrator may create it", lambda: create("_vltava_applied") != TOPIC_DENIED)

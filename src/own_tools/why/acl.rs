@@ -143,11 +143,11 @@ fn decide<'a>(
 ) -> Rule<'a> {
     let Facts { operation, resource_type, .. } = *facts;
 
-    // Create on the cluster allows the creation of any topic, whatever that topic's ACLs say.
+    // Create on the cluster allows the creation of a topic, whatever that topic's ACLs say.
     if (operation, resource_type) == (Operation::Create, ResourceType::Topic) {
         let action = Action { operation, resource_type: ResourceType::Cluster, name: CLUSTER_NAME };
         let rule = authorizer.decide(image, who, action);
-        if rule.is_allowed() {
+        if rule.is_allowed() && authorizer.cluster_covers_topic(image, who, &facts.name) {
             return rule;
         }
     }

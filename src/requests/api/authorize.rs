@@ -148,6 +148,24 @@ impl Call {
         denied
     }
 
+    /// Returns the topics that the caller may not create. That right is given on the cluster, or on
+    /// each topic.
+    pub async fn not_creatable<'a>(
+        &self,
+        on_cluster: &Permission,
+        on_topic: &Permission,
+        names: impl Iterator<Item = &'a str>,
+    ) -> BTreeSet<String> {
+        let Some(authorizer) = &self.context.authorizer else { return BTreeSet::new() };
+        let mut names = Vec::from_iter(names);
+        if self.may_cluster(on_cluster).await {
+            self.with_subject(authorizer, |image, subject| {
+                names.retain(|name| !authorizer.cluster_covers_topic(image, subject, name));
+            });
+        }
+        self.denied(on_topic, names.iter().copied()).await
+    }
+
     /// Whether the caller has the permission for each of `names`.
     pub(crate) async fn may_each<'a>(
         &self,

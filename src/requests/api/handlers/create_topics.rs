@@ -81,10 +81,6 @@ async fn create(call: &Call, request: CreateTopicsRequest) -> CreateTopicsRespon
 /// Removes the topics that the caller may not create, and returns their names. Duplicates and the
 /// name of the metadata topic stay, and are refused by the controller.
 async fn take_denied(call: &Call, request: &mut CreateTopicsRequest) -> Vec<String> {
-    if call.may_cluster(&permissions::CREATE_ANY_TOPIC).await {
-        return Vec::new();
-    }
-
     let mut occurrences: BTreeMap<String, usize> = BTreeMap::new();
     for topic in &request.topics {
         *occurrences.entry(topic.name.clone()).or_default() += 1;
@@ -94,7 +90,9 @@ async fn take_denied(call: &Call, request: &mut CreateTopicsRequest) -> Vec<Stri
         .iter()
         .map(|topic| topic.name.as_str())
         .filter(|name| *name != METADATA_TOPIC && occurrences.get(*name) == Some(&1));
-    let denied = call.denied(&permissions::CREATE_TOPICS, names).await;
+    let denied = call
+        .not_creatable(&permissions::CREATE_ANY_TOPIC, &permissions::CREATE_TOPICS, names)
+        .await;
     request
         .topics
         .extract_if(.., |topic| denied.contains(&topic.name))

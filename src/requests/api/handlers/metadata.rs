@@ -265,10 +265,10 @@ fn refused(topic: &MetadataRequestTopic) -> MetadataResponseTopic {
 
 /// The topics that the caller may create, and the others.
 async fn creatable(call: &Call, names: BTreeSet<String>) -> (BTreeSet<String>, BTreeSet<String>) {
-    if call.may_cluster(&permissions::METADATA_CREATE_ANY).await {
-        return (names, BTreeSet::new());
-    }
-    let denied = call.denied(&permissions::METADATA_CREATE, names.iter().map(String::as_str)).await;
+    let asked = names.iter().map(String::as_str);
+    let denied = call
+        .not_creatable(&permissions::METADATA_CREATE_ANY, &permissions::METADATA_CREATE, asked)
+        .await;
     names.into_iter().partition(|name| !denied.contains(name))
 }
 

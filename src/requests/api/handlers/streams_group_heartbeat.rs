@@ -113,14 +113,13 @@ fn join_matching(topics: &BTreeSet<&str>, matches: impl Fn(&str) -> bool) -> Str
 /// error is the message for the application.
 async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), String> {
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-    // The right to create topics is given either on the cluster or on each topic.
-    if !call.may_cluster(&permissions::STREAMS_CREATE_ANY).await {
-        let denied =
-            call.denied(&permissions::STREAMS_CREATE_TOPIC, names.iter().map(String::as_str)).await;
-        if !denied.is_empty() {
-            let denied = Vec::from_iter(denied).join(", ");
-            return Err(format!("Unauthorized to CREATE on topics {denied}."));
-        }
+    let asked = names.iter().map(String::as_str);
+    let denied = call
+        .not_creatable(&permissions::STREAMS_CREATE_ANY, &permissions::STREAMS_CREATE_TOPIC, asked)
+        .await;
+    if !denied.is_empty() {
+        let denied = Vec::from_iter(denied).join(", ");
+        return Err(format!("Unauthorized to CREATE on topics {denied}."));
     }
 
     // Where the application leaves the replication factor open (-1), this broker's default applies.
