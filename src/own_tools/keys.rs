@@ -18,10 +18,11 @@ use vltava_protocol::text::{OnOneLine, is_unprintable};
 use vltava_schemas::catalog::{Catalog, Part, Readers, Style};
 use vltava_schemas::framing::Frame;
 use vltava_tools::argparse::Parsed;
-use vltava_tools::clients::registry::{self, Registry};
+use vltava_tools::clients::registry::Registry;
+use vltava_tools::clients::registry_choice;
 use vltava_tools::help::commands::topics::KEYS as TOOL;
 use vltava_tools::progress::Progress;
-use vltava_tools::{complain, profiles, say, tool};
+use vltava_tools::{complain, say, tool};
 
 const TOP: usize = 10;
 /// How many characters of each end of a long key a table shows.
@@ -31,7 +32,7 @@ const END_CHARS: usize = 40;
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed, cluster| {
         let question = read_question(parsed)?;
-        let catalog = named_registry(parsed)?;
+        let catalog = registry_choice::of_client_file(parsed).await?;
         let mut count = match Count::begin(cluster, &question).await {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 return Err(Failure::unknown_topic(cluster, &question.topic).await);
@@ -85,19 +86,6 @@ async fn read_all(cluster: &mut Cluster, count: &mut Count) -> Result<i32, Clien
     }
     progress.end();
     outcome
-}
-
-/// The registry that the profile or the client properties name for these brokers. Another
-/// cluster's registry would give the keys another meaning.
-fn named_registry(parsed: &Parsed) -> Result<Option<Catalog<Registry>>, Failure> {
-    let Some(path) = parsed.value("command-config") else { return Ok(None) };
-    let properties = tool::read_properties(path)?;
-    let is_for_other_brokers = tool::property(&properties, profiles::BROKERS)
-        .is_some_and(|brokers| Some(brokers.trim()) != parsed.value("bootstrap-server"));
-    if is_for_other_brokers || !registry::is_named(&properties) {
-        return Ok(None);
-    }
-    Ok(Some(registry::catalog(&properties)?))
 }
 
 /// Returns each of the report's keys as a text in JSON, if it has a schema in the registry.

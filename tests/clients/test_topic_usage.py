@@ -98,6 +98,7 @@ def test_followers_checks_and_looks_are_no_readers(site: Site, tmp_path: Path) -
     site.create("looked", "1:2:3")
     assert site.run("console-consumer --topic looked --last 1") == "1\n"
     assert site.run("console-consumer --topic looked --from-beginning --max-messages 1") == "1\n"
+    assert site.run("keys looked").startswith("Exact. Everything was read: 1 record")
     site.run(f"backup --to {tmp_path} --topic looked")
 
     topic = site.usage()["looked"]
