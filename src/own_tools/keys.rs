@@ -165,7 +165,7 @@ fn text(report: &Report, decoded: &[Option<String>]) -> String {
     }
 
     let mut decoded = decoded.iter();
-    let mut table = |keys: &[HeavyKey], figure: fn(Weight) -> u64| {
+    let mut table = |keys: &[HeavyKey], share: &str, figure: fn(Weight) -> u64| {
         let total = figure(report.total()).max(1) as f64;
         let rows = keys.iter().zip(&mut decoded).map(|(heavy, decoded)| {
             vec![
@@ -177,10 +177,10 @@ fn text(report: &Report, decoded: &[Option<String>]) -> String {
                 key_cell(heavy, decoded.as_deref()),
             ]
         });
-        let heads = ["RECORDS", "BYTES", "SHARE", "PARTITION", "LAST-OFFSET", "KEY"];
+        let heads = ["RECORDS", "BYTES", share, "PARTITION", "LAST-OFFSET", "KEY"];
         columns(&heads, &Vec::from_iter(rows))
     };
-    let by_records = table(&report.by_records, |weight| weight.records);
-    let by_bytes = table(&report.by_bytes, |weight| weight.bytes);
+    let by_records = table(&report.by_records, "OF-RECORDS", |weight| weight.records);
+    let by_bytes = table(&report.by_bytes, "OF-BYTES", |weight| weight.bytes);
     format!("{text}\nBy records:\n{by_records}\nBy bytes, before compression:\n{by_bytes}")
 }

@@ -77,6 +77,7 @@ def test_keys_of_all_kinds_are_ranked_alike_by_the_tool_and_the_console(site: Ma
     sample = counted(site, "mixed", "--last", "11", "--top", "1")
     assert (sample["accuracy"], [row["key"] for row in sample["byRecords"]]) == ("sample", ["large"])
     assert sample["headline"].startswith("A sample. Only 12 of 31 offsets were read")
+    assert "largest" not in site.run_as("ann", "keys", "mixed", "--last", "11")
 
     sizes = console_of(site, "ann").ok("POST", "/api/partition-sizes", {"topic": "mixed"})["sizes"]
     assert 0 < sizes["0"] < sizes["1"]

@@ -114,7 +114,7 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
 fn pem_text(location: &str, files: &mut Files) -> Result<String, String> {
     let mut read = |path: &str| {
         let bytes = files.read("ssl.keystore.location", path)?;
-        decode_lossy(&bytes).map_err(|error| format!("ssl.keystore.location={path}: {error}"))
+        decode_lossy(&bytes).map_err(|error| format!("ssl.keystore.location={path}: there is no private key in it, because PEM is text: {error}"))
     };
     if !Path::new(location).is_dir() {
         return read(location);
@@ -169,7 +169,9 @@ pub(super) fn trusted(
     let explain = |error| format!("ssl.truststore.location={location}: {error}");
     let bytes = files.read("ssl.truststore.location", location)?;
     if is_pem {
-        let text = decode_lossy(&bytes).map_err(|error| explain(error.to_string()))?;
+        let text = decode_lossy(&bytes).map_err(|error| {
+            explain(format!("there is no certificate in it, because PEM is text: {error}"))
+        })?;
         return pem::certificates(&text).map(Some).map_err(explain);
     }
     let store = read(kind, &bytes, password, Keys::Skip).map_err(explain)?;

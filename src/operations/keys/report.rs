@@ -166,7 +166,10 @@ impl Report {
         if let Some((partition, weight)) = largest
             && partitions.len() > 1
         {
-            remarks.push(format!("Partition {partition} is the largest: {}.", share(weight)));
+            // A sample takes as many offsets from a small partition as from a large one.
+            let is_whole = self.offsets.read >= self.offsets.all;
+            let claim = if is_whole { "is the largest" } else { "has the most of what was read" };
+            remarks.push(format!("Partition {partition} {claim}: {}.", share(weight)));
         }
         if without_key.records > 0 {
             remarks.push(format!("Without a key: {}.", share(without_key)));

@@ -181,7 +181,7 @@ impl Call {
     }
 
     /// Whether the caller has the given permission for the cluster.
-    pub fn may_cluster(&self, permission: &Permission) -> Decision<bool> {
+    pub(crate) fn may_cluster(&self, permission: &Permission) -> Decision<bool> {
         self.may(permission, CLUSTER_NAME)
     }
 
