@@ -62,7 +62,6 @@ pub struct Appended {
     /// The time of the append, if the topic uses `LogAppendTime`, and for a duplicate the time of its batch; otherwise
     /// −1.
     pub append_time: Millis,
-    /// The log start offset.
     pub log_start_offset: Offset,
     /// Whether the records were in the log before, and were not appended again.
     pub duplicate: bool,
@@ -399,11 +398,26 @@ impl Log {
                 }
                 Err(error) => {
                     self.producers.undo();
-                    return Err(error);
+                    return Err(self.unless_stored_earlier(header, error));
                 }
             }
         }
         Ok(None)
+    }
+
+    /// Replaces a sequence error for a batch that the log has already, at offsets that it no longer
+    /// remembers. Clients take `DUPLICATE_SEQUENCE_NUMBER` for a success, so the batch must be committed.
+    fn unless_stored_earlier(&self, header: &BatchHeader, error: ApiError) -> ApiError {
+        if error.code != ErrorCode::OutOfOrderSequenceNumber {
+            return error;
+        }
+        match self.producers.repeats_older(header) {
+            None => error,
+            Some(end) if end <= self.view().high_watermark() => {
+                ErrorCode::DuplicateSequenceNumber.into()
+            }
+            Some(_) => ErrorCode::NotEnoughReplicasAfterAppend.into(),
+        }
     }
 
     /// Stages one batch in the producers' state. The log reads a record only if the batch is a transaction marker.

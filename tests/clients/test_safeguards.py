@@ -26,7 +26,7 @@ from support.tiered_cluster import BROKER, EAGER, EARLIEST, LATEST, TIERED, Brok
 from support.web import tool
 
 CORRUPT, UNKNOWN_TOPIC, NOT_LEADER, RETRY, UNKNOWN_MEMBER, INVALID_RECORD = 2, 3, 6, 19, 25, 87
-OUT_OF_ORDER, FENCED = 45, 110
+OUT_OF_ORDER, DUPLICATE, FENCED = 45, 46, 110
 DAY_MS = 86_400_000
 # Moves the wall clock of a process by 30 days while the file in AHEAD or in BEHIND exists.
 WRONG_CLOCK = """
@@ -75,6 +75,9 @@ def test_a_batch_that_reaches_a_new_leader_early_is_retried_and_only_a_real_gap_
         assert codes(2, 3, 4, 1, 2, 3, 4) == [RETRY, RETRY, 0, 0, 0, 0]
         assert codes(2, 7, 8, 7) == [RETRY, RETRY, OUT_OF_ORDER]
         assert topic.offset(LATEST) == 5
+        # The former leader answers late, when the new one has taken more than five later batches.
+        assert codes(2, 5, 6, 7, 8, 1, 9) == [0, 0, 0, 0, DUPLICATE, 0]
+        assert topic.offset(LATEST) == 10
 
 
 def test_no_batch_overtakes_a_refused_one(tmp_path: Path) -> None:

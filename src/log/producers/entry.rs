@@ -1,7 +1,8 @@
 //! The state of one producer: its epoch, its last five batches, its open transaction. Pure.
 //!
-//! Five batches are enough because `max.in.flight.requests.per.connection` of an idempotent producer is at most five: a
-//! repeated batch is one of the last five, or was never written.
+//! An idempotent producer has at most five requests in flight on a connection, so a repeated batch is usually one of
+//! the last five. But while it waits for a former leader's answer, it sends any number of later batches to the new one.
+//! For that case the entry also counts how many sequence numbers it has seen without a gap.
 //!
 //! Sequence numbers count records, from 0 in each epoch, and wrap from 2³¹ − 1 to 0.
 
@@ -12,6 +13,9 @@ use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{
     BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP, TimestampType, decrement_sequence,
 };
+
+/// The limit of [`ProducerEntry::unbroken`]. It is far below 2³¹, so that a number ahead never wraps into the count.
+const UNBROKEN_MAX: i32 = 1 << 28;
 
 /// A batch that a producer appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,6 +65,8 @@ pub struct ProducerEntry {
     batches: [AppendedBatch; BATCHES_MAX],
     /// The number of entries of `batches` that are in use.
     count: u8,
+    /// How many sequence numbers up to the last one the log has taken without a gap, within one transaction.
+    unbroken: i32,
     /// Whether the log may have earlier batches than `batches`, because these come from a snapshot.
     pub(super) may_lack_batches: bool,
     /// Whether the last batch is a marker, and batches of its transaction may never have come here. It is not stored.
@@ -76,6 +82,7 @@ impl Default for ProducerEntry {
             txn_first_offset: None,
             batches: [AppendedBatch::default(); BATCHES_MAX],
             count: 0,
+            unbroken: 0,
             may_lack_batches: false,
             may_leave_gap: false,
         }
@@ -121,6 +128,25 @@ impl ProducerEntry {
         })
     }
 
+    /// If `header` repeats a batch that is too old for [`ProducerEntry::duplicate`], an offset before which it ends.
+    pub(crate) fn repeats_older(&self, header: &BatchHeader) -> Option<Offset> {
+        let oldest = self.batches().first()?;
+        let age = |sequence| decrement_sequence(self.last_sequence(), sequence);
+        let older = age(oldest.first_sequence()).saturating_add(1)..self.unbroken;
+        // A producer that has begun to count anew sends newer records.
+        let is_retry = match header.timestamp_type() {
+            TimestampType::LogAppendTime => header.base_sequence != 0,
+            TimestampType::CreateTime => header.max_timestamp <= oldest.timestamp,
+        };
+
+        let repeats = header.producer_epoch == self.epoch
+            && header.is_transactional() == self.txn_first_offset.is_some()
+            && older.contains(&age(header.base_sequence))
+            && older.contains(&age(header.last_sequence()))
+            && is_retry;
+        repeats.then(|| oldest.first_offset())
+    }
+
     /// Sets the producer's epoch. A new epoch restarts the sequence numbers, so the old batches are forgotten.
     fn set_epoch(&mut self, epoch: i16) {
         if self.epoch != epoch {
@@ -141,6 +167,11 @@ impl ProducerEntry {
 
     /// Adds a batch of the present epoch.
     pub(crate) fn remember(&mut self, batch: AppendedBatch) {
+        let follows = decrement_sequence(batch.first_sequence(), 1) == self.last_sequence()
+            && self.txn_first_offset != Some(batch.first_offset());
+        let before = if follows { self.unbroken } else { 0 };
+        self.unbroken = (before + 1).saturating_add(batch.offset_delta).min(UNBROKEN_MAX);
+
         if usize::from(self.count) == BATCHES_MAX {
             self.batches.rotate_left(1);
             self.count -= 1;
@@ -154,6 +185,7 @@ impl ProducerEntry {
         if earlier.epoch == self.epoch {
             let later = std::mem::replace(&mut self.batches, earlier.batches);
             let count = std::mem::replace(&mut self.count, earlier.count);
+            self.unbroken = earlier.unbroken;
             for batch in &later[..usize::from(count)] {
                 self.remember(*batch);
             }
@@ -162,8 +194,7 @@ impl ProducerEntry {
 
     /// The oldest known batch, if `header` may repeat one before it that a snapshot has left out.
     pub(super) fn first_after(&self, header: &BatchHeader) -> Option<AppendedBatch> {
-        let has_room = usize::from(self.count) < BATCHES_MAX;
-        if !self.may_lack_batches || !has_room {
+        if !self.may_lack_batches {
             return None;
         }
 

@@ -13,6 +13,7 @@
 //! producer's batch    epoch ≥ the last one, sequence = the last one's + 1     else INVALID_PRODUCER_EPOCH,
 //!                                                                             OUT_OF_ORDER_SEQUENCE_NUMBER
 //!   the same again    one of the last five of this epoch, and of the same transaction: answered, not written again
+//!   an older one      in the unbroken sequence numbers before those five: DUPLICATE_SEQUENCE_NUMBER, once committed
 //!   unknown producer  sequence 0, or the one at which its state expired, or the sender vouches
 //!                     that no earlier batch will come                         else UNKNOWN_PRODUCER_ID
 //!   restored topic    any sequence, once: the producer may have written elsewhere meanwhile
@@ -76,7 +77,6 @@ pub enum Origin {
 /// A transaction that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompletedTxn {
-    /// The producer's id.
     pub producer_id: i64,
     /// The transaction's first offset.
     pub first_offset: Offset,
@@ -366,6 +366,11 @@ impl Producers {
         };
         let is_stamped = header.timestamp_type() == TimestampType::LogAppendTime;
         entry.duplicate(header).filter(|earlier| is_stamped || earlier.may_have_records_of(header))
+    }
+
+    /// See [`ProducerEntry::repeats_older`].
+    pub(crate) fn repeats_older(&self, header: &BatchHeader) -> Option<Offset> {
+        self.get(header.producer_id)?.repeats_older(header)
     }
 
     /// Whether no batch can be missing before this one of an unknown producer.

@@ -54,6 +54,22 @@ fn sequences_follow_and_wrap() {
 }
 
 #[test]
+fn older_batches_are_known_only_within_their_transaction_and_epoch() {
+    let batch = |epoch, n| BatchHeader { attributes: 0x10, ..header(1, epoch, n, n.into(), 1) };
+    let mut producers = Producers::default();
+    for n in 0..20 {
+        if n == 10 {
+            let abort = Marker { coordinator_epoch: 0, aborted: true };
+            producers.replay(&BatchHeader { attributes: 0x30, ..batch(0, 9) }, Some(abort));
+        }
+        producers.replay(&batch(0, n), None);
+    }
+    let known = (0..25).filter(|n| producers.repeats_older(&batch(0, *n)) == Some(15));
+    assert_eq!(known.collect::<Vec<_>>(), [10, 11, 12, 13, 14]);
+    assert_eq!(producers.repeats_older(&batch(1, 12)), None);
+}
+
+#[test]
 fn only_the_last_five_batches_are_remembered() {
     let mut producers = Producers::default();
     for n in 0..6 {

@@ -36,9 +36,7 @@ pub enum VerificationGuard {
 /// A batch that may begin a transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct Beginning {
-    /// The producer's id.
     pub producer_id: i64,
-    /// The producer's epoch.
     pub producer_epoch: i16,
     /// The sequence number of the batch's first record; −1 for a coordinator's batch, which has none.
     pub base_sequence: i32,

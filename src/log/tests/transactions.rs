@@ -111,6 +111,37 @@ fn duplicates_get_the_result_of_the_first_append() {
     assert_eq!(clean.active_producers().len(), 0);
 }
 
+/// While a producer waits for the answer of a former leader, the new one may take any number of later batches.
+#[test]
+fn a_retry_behind_many_later_batches_is_a_duplicate_once_it_is_committed() {
+    let retry = |log: &mut Log, sequence, count| {
+        append(log, producer_batch(9, 1, sequence, count, false)).unwrap_err().code
+    };
+    let (files, mut log) = new_log(LogSettings::default());
+    // The log does not know the producer, and never gets the sequence numbers before 10.
+    let batches = (10..50).step_by(2).map(|sequence| producer_batch(9, 1, sequence, 2, false));
+    let mut appends = Vec::from_iter(batches.map(|it| PendingAppend::new(it, Origin::Client)));
+    log.append_as_leader(&mut appends, EPOCH, NOW).unwrap();
+    assert_eq!(retry(&mut log, 10, 2), ErrorCode::NotEnoughReplicasAfterAppend);
+    log.set_high_watermark(40);
+    log.close(NOW).unwrap();
+
+    let options = OpenOptions { clean_shutdown: true, now: NOW, ..OpenOptions::default() };
+    let mut log = open_with(&files, LogSettings::default(), &options);
+    for sequence in (50..70).step_by(2) {
+        append(&mut log, producer_batch(9, 1, sequence, 2, false)).unwrap();
+    }
+    for stored in [10, 48, 58] {
+        assert_eq!(retry(&mut log, stored, 2), ErrorCode::DuplicateSequenceNumber, "{stored}");
+    }
+    for missing in [0, 9, 59, 72, i32::MAX - 1] {
+        assert_eq!(retry(&mut log, missing, 2), ErrorCode::OutOfOrderSequenceNumber, "{missing}");
+    }
+    // A longer batch of this helper has a newer record, as that of a producer that counts anew.
+    assert_eq!(retry(&mut log, 10, 3), ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!(log.log_end_offset(), 60);
+}
+
 /// Records may be older than `producer.id.expiration.ms` when they are written. The response to the last batch may have
 /// been lost with the stop.
 #[test]
