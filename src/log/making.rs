@@ -28,16 +28,21 @@ pub(super) fn make(
 ) -> Result<Loaded, Error> {
     let dir = place.dir();
     let temporary = dir.with_file_name(names::deleted(partition, options.incarnation));
-    // The temporary directory may exist already, if an earlier attempt has failed.
     place.files.create_dir(&temporary).map_err(Error::io(temporary.display()))?;
 
     place.set_dir(temporary.clone());
     let loaded = fill(place, &temporary, options);
     place.set_dir(dir.to_path_buf());
-    let loaded = loaded?;
 
-    place.files.rename(&temporary, &dir).map_err(Error::io(dir.display()))?;
-    Ok(loaded)
+    let made = loaded.and_then(|loaded| {
+        place.files.rename(&temporary, &dir).map_err(Error::io(dir.display()))?;
+        Ok(loaded)
+    });
+    if made.is_err() {
+        // If this fails too, the next attempt uses the directory again, or the next start removes it.
+        let _ = place.files.remove_dir(&temporary);
+    }
+    made
 }
 
 /// Writes the files of an empty log into `dir`: the topic id, the leader epochs, and a segment at

@@ -417,6 +417,7 @@ fn a_log_that_is_being_made_counts_as_deleted_only_for_the_next_process() {
     let first = manager(&files);
     let at = TopicPartition::new("t", 0);
     files.fail_next(Call::Rename, Errno::NOSPC);
+    files.fail_next(Call::Remove, Errno::IO);
     let view = PartitionView::new(at.clone());
     assert!(first.open_log(0, view, Arc::new(small()), Owner::default(), NOW).is_err());
     assert_eq!(first.discover().unwrap(), []);

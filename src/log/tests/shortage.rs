@@ -13,6 +13,17 @@ fn reopened(files: &MemoryFiles, recovery_point: Offset) -> Log {
 }
 
 #[test]
+fn a_log_that_cannot_be_created_leaves_no_directory() {
+    let files = memory();
+    files.set_capacity(Some(files.used()));
+    let at = TopicPartition::new("t", 0);
+    let opened =
+        Log::open(Arc::new(files.clone()), dir(), at, Arc::new(small()), &OpenOptions::default());
+    assert!(opened.is_err_and(|error| error.is_disk_full()));
+    assert!(files.list(Path::new("/logs")).unwrap().is_empty());
+}
+
+#[test]
 fn a_sync_that_finds_no_room_is_repeated_and_loses_nothing() {
     let (files, mut log) = new_log(small());
     for n in 0..20 {

@@ -300,6 +300,25 @@ fn deleted_records_stay_within_reach_when_their_replica_leaves_the_disk() {
 }
 
 #[test]
+fn a_restore_that_finds_no_room_leaves_no_directory() {
+    let files = MemoryFiles::with(Quirks { has_links: true, ..Quirks::default() });
+    let logs = manager(&files);
+    let mut log = filled(&logs);
+    log.delete_records_for("User:a", 3, 3).unwrap();
+    log.retain(0).unwrap();
+    logs.spare_folders(0, log.topic_partition(), None).unwrap();
+    let directories = || files.list(logs.dirs()[0].path()).unwrap().len();
+    let before = directories();
+
+    files.set_capacity(Some(files.used()));
+    let source =
+        PrefixSource { partition: TopicPartition::new("t", 0), topic_id: Uuid::ONE, log: None };
+    let restored = logs.restore_deleted_prefix(&source, 3, (0, &TopicPartition::new("u", 0)), NEW);
+    assert!(restored.is_err_and(|error| error.is_disk_full()));
+    assert_eq!(directories(), before);
+}
+
+#[test]
 fn what_a_replica_leaves_behind_ends_at_a_hole() {
     let files = MemoryFiles::with(Quirks { has_links: true, ..Quirks::default() });
     let logs = manager(&files);

@@ -35,9 +35,7 @@ const ATTEMPTS_MAX: usize = 5;
 /// A partition that has lost its oldest records, as far as this node has it.
 #[derive(Debug)]
 pub struct PrefixSource {
-    /// The partition.
     pub partition: TopicPartition,
-    /// The id of its topic.
     pub topic_id: TopicId,
     /// If this node has a replica: its log directory, and its offsets unless the log is closed.
     pub log: Option<(usize, Option<LogOffsets>)>,
@@ -368,19 +366,33 @@ impl LogManager {
         (log_dir, target): (usize, &TopicPartition),
         topic_id: TopicId,
     ) -> Result<(), Error> {
-        let files = &**self.files();
         // The log is assembled under a `-delete` name, so that a crash leaves no partial partition.
         let staging = self
             .path_of(log_dir, target)?
             .with_file_name(names::deleted(target, self.incarnation()));
+        let restored = self.assemble_prefix(source, since, &staging, (log_dir, target), topic_id);
+        // A failed attempt must not keep its room, least of all on a full disk.
+        let removed = remove(&**self.files(), &staging);
+        restored.and(removed.map_err(Error::from))
+    }
 
+    /// Gathers the records for [`Self::restore_deleted_prefix`] in `staging`, and renames that to `target`.
+    fn assemble_prefix(
+        &self,
+        source: &PrefixSource,
+        since: Millis,
+        staging: &Path,
+        (log_dir, target): (usize, &TopicPartition),
+        topic_id: TopicId,
+    ) -> Result<(), Error> {
+        let files = &**self.files();
         for _ in 0..ATTEMPTS_MAX {
-            remove(files, &staging)?;
+            remove(files, staging)?;
             let Some(found) = self.find_deleted_since(source, since)? else { return Ok(()) };
 
             // Link or copy the segments into `staging`. If the source has changed meanwhile, begin
             // again, and ignore any error, which that change may have caused.
-            let gathered = gather(files, &found.prefix, &found.dir, &staging, found.is_live);
+            let gathered = gather(files, &found.prefix, &found.dir, staging, found.is_live);
             let again = self.find_deleted_since(source, since)?;
             if again.is_none_or(|again| again.prefix.segments != found.prefix.segments) {
                 continue;
@@ -389,8 +401,8 @@ impl LogManager {
 
             // Bind the encryption keys to the new partition, and give the log the note of a deleted
             // topic, by which `finish_restored` makes it ready when it is opened.
-            data_keys::rebind(files, self.master_keys(), &staging, &source.partition, target)?;
-            partition_metadata::write(files, &staging, topic_id)?;
+            data_keys::rebind(files, self.master_keys(), staging, &source.partition, target)?;
+            partition_metadata::write(files, staging, topic_id)?;
             let high_watermark = found.high_watermark.max(found.prefix.offsets.end);
             let note = UndoManifest {
                 topic: target.topic.clone(),
@@ -406,8 +418,8 @@ impl LogManager {
                 }),
                 kept_from: None,
             };
-            write_note(files, &staging, &note)?;
-            return self.install(log_dir, &staging, target);
+            write_note(files, staging, &note)?;
+            return self.install(log_dir, staging, target);
         }
         Err(Error::Io(io::Error::other(
             "the log deletes segments faster than they can be copied for the restore",
