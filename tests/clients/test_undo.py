@@ -78,6 +78,17 @@ def test_another_name_leaves_a_namesake_alone_and_gets_no_new_reader(nodes: Clus
     assert "restored as closed" in undo(nodes)
 
 
+def test_a_restored_topic_returns_once_more_after_it_was_emptied(nodes: Cluster) -> None:
+    """Its log then has a high leader epoch, and no record that shows it."""
+    topic = nodes.create([1, 2], settings=SMALL).produce(0, 6)
+    delete(topic)
+    undo(nodes, act(nodes, topic.name, "deleted, with 6 records"), "--execute")
+    topic.produce(6, 8).delete_records(8)
+    delete(topic)
+    undo(nodes, act(nodes, topic.name, "deleted, with 0 records"), "--execute")
+    assert topic.produce(8, 10).read() == values(8, 10)
+
+
 def test_a_group_with_members_goes_on_where_it_was(nodes: Cluster) -> None:
     topic, other = nodes.create([2, 1], settings=SMALL).produce(0, 6), nodes.create([1], settings=SMALL).produce(0, 1)
     commit(topic, "members", 4)

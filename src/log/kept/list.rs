@@ -264,7 +264,8 @@ impl LogManager {
         self.last_epoch_in(&self.partition_path(log_dir, partition)?)
     }
 
-    fn last_epoch_in(&self, dir: &Path) -> Option<LeaderEpoch> {
+    /// The last leader epoch that the log in `dir` has stored. It may have no records.
+    pub fn last_epoch_in(&self, dir: &Path) -> Option<LeaderEpoch> {
         Some(epochs::read(&**self.files(), dir).ok()?.entries().last()?.epoch)
     }
 

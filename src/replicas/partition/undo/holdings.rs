@@ -263,7 +263,14 @@ fn describe_orphan(
         Cause::Topic(Whole { epoch, is_complete, .. }) => {
             note.start =
                 note.kept_from.map_or(deleted_from, |kept_from| kept_from.max(deleted_from));
-            (epoch, is_complete)
+            // The restored topic must begin above all epochs of the log. The last one may have no
+            // records, because they were deleted or none came.
+            (
+                epoch.map(|of_records| {
+                    logs.last_epoch_in(dir).unwrap_or(of_records).max(of_records)
+                }),
+                is_complete,
+            )
         }
         // A replica has left these records behind, or only their note. Then the restorable range is
         // empty, and lies at the deletion's end.
