@@ -58,6 +58,20 @@ def test_a_follower_fetches_its_oldest_segments_again(nodes: Cluster) -> None:
     assert topic.read() == values(0, 8)
 
 
+def test_a_follower_that_the_partition_cannot_spare_is_repaired_as_the_status_advises(nodes: Cluster) -> None:
+    topic = nodes.create([2, 3], settings=SEGMENTED | {"min.insync.replicas": 2}).produce(0, 8)
+    nodes.servers[3].stop()
+    remove_segments(nodes, topic, 3)
+    restart(nodes, topic, 3)
+    until("the status reports it", lambda: "oldest records" in status(nodes))
+    assert "Add a replica first" in status(nodes)
+    topic.move([2, 3, 1])
+    nodes.servers[3].stop()
+    restart(nodes, topic, 3)
+    topic.move([3, 2])
+    assert topic.read() == values(0, 8)
+
+
 def test_a_leader_without_its_oldest_segments_hands_over_also_after_another_restart(nodes: Cluster) -> None:
     topic = nodes.create([2, 3], settings=SEGMENTED).produce(0, 8)
     nodes.servers[2].stop()

@@ -171,7 +171,8 @@ fn missing_records_problem(context: &Context) -> Option<Problem> {
     Some(Code::RecordsMissing.problem(format!(
         "the oldest records of {} logs are missing (docs/recovery.md): {}. To give them up, run \
          `vltava delete-records` with that offset. To copy them from another replica, make room on \
-         the disk and restart this broker",
+         the disk, and restart this broker while min.insync.replicas other replicas are in sync. \
+         Add a replica first if the partition has too few",
         logs.len(),
         list_names(logs)
     )))
