@@ -1,10 +1,11 @@
-//! Reads zstd (RFC 8878) frame by frame, with a context that the thread keeps.
+//! Reads zstd (RFC 8878) frame by frame, with a context that is kept for the next batch.
 //!
 //! A context has 160 KiB and a window. Creating one takes as long as unpacking a small batch. A context with a large
-//! window is not kept.
+//! window is not kept. All threads share the contexts: the blocking pool may have hundreds of threads, and each would
+//! otherwise hold megabytes.
 
-use std::cell::Cell;
 use std::io;
+use std::sync::Mutex;
 
 use ::zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, get_error_name};
 
@@ -17,10 +18,11 @@ const BUFFER: usize = 16 << 10;
 /// of them.
 const KEPT_MAX: usize = 4 << 20;
 
-thread_local! {
-    /// The thread's reusable context. None while a reader uses it, and before the first use.
-    static KEPT: Cell<Option<Box<Context>>> = const { Cell::new(None) };
-}
+/// How many contexts are kept.
+const CONTEXTS_MAX: usize = 32;
+
+/// The contexts that no reader uses. The last one is the warmest.
+static KEPT: Mutex<Vec<Box<Context>>> = Mutex::new(Vec::new());
 
 struct Context {
     decoder: DCtx<'static>,
@@ -41,7 +43,7 @@ pub(super) struct ZstdReader<'a> {
 
 impl<'a> ZstdReader<'a> {
     pub(super) fn new(data: &'a [u8]) -> io::Result<Self> {
-        let context = match KEPT.take() {
+        let context = match KEPT.lock().ok().and_then(|mut kept| kept.pop()) {
             Some(mut kept) => {
                 // Resets the decoder, which may be in the middle of a frame, and keeps the memory.
                 kept.decoder.reset(ResetDirective::SessionOnly).map_err(failed)?;
@@ -93,7 +95,12 @@ impl<'a> ZstdReader<'a> {
 
 impl Drop for ZstdReader<'_> {
     fn drop(&mut self) {
-        KEPT.set(self.context.take().filter(|context| context.decoder.sizeof() <= KEPT_MAX));
+        if let Some(context) = self.context.take().filter(|it| it.decoder.sizeof() <= KEPT_MAX)
+            && let Ok(mut kept) = KEPT.lock()
+            && kept.len() < CONTEXTS_MAX
+        {
+            kept.push(context);
+        }
     }
 }
 
@@ -138,6 +145,18 @@ mod tests {
             assert!(read(&short[..cut]).is_err(), "{cut}");
         }
         assert!(read(&[&short[..], &[1, 2, 3, 4, 5]].concat()).is_err());
+    }
+
+    #[test]
+    fn a_new_thread_gets_the_context_of_another() {
+        let packed = encode_all(&content()[..], 3).unwrap();
+        let memory =
+            || ZstdReader::new(&packed).unwrap().context.as_ref().unwrap().decoder.sizeof();
+        // Other tests of this process may take the context in between.
+        assert!((0..100).any(|_| {
+            read(&packed).unwrap();
+            std::thread::scope(|threads| threads.spawn(memory).join().unwrap()) > 1 << 20
+        }));
     }
 
     #[test]
