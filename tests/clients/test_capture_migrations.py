@@ -125,6 +125,43 @@ def test_a_transaction_that_is_resumed_puts_no_other_deferrable_key_in_doubt(cap
     assert doubted(capture) == []
 
 
+def test_a_repair_ends_the_doubt_for_a_value_that_was_corrected_before_it(capture: Capture) -> None:
+    database = capture.database
+    for table in "corrected", "kept":
+        database.sql(f"CREATE TABLE {table} (id int PRIMARY KEY, most numeric)", f"INSERT INTO {table} VALUES (1, 1)")
+    publish_all(database)
+    capture.create()
+    capture.until_phase("streaming")
+
+    capture.command("--pause")
+    database.sql("UPDATE corrected SET most = 'NaN'", "UPDATE corrected SET most = 2", "UPDATE kept SET most = 'NaN'")
+    capture.command("--repair", "--execute")
+    capture.command("--resume")
+    until(
+        "both tables are read again",
+        lambda: all(capture.operations(it)[1:][-1:] == [("r", 1)] for it in ("corrected", "kept")),
+    )
+    until("the value that is left is reported", lambda: "kept" in doubted(capture))
+    assert doubted(capture) == ["kept"]
+
+
+def test_a_table_whose_changes_come_only_as_those_of_an_unchosen_partition_is_named(capture: Capture) -> None:
+    database = capture.database
+    publish_all(database)
+    capture.create()
+    capture.until_phase("streaming")
+
+    capture.command("--pause")
+    database.sql(
+        f"ALTER PUBLICATION {database.slot} SET (publish_via_partition_root = false)",
+        "CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY LIST (id)",
+        "CREATE SCHEMA parts",
+        "CREATE TABLE parts.first PARTITION OF parted FOR VALUES IN (1)",
+    )
+    capture.command("--resume")
+    assert capture.report()["omissions"] == ["the table public.parted, which the publication lacks"]
+
+
 def test_a_table_without_a_copy_is_named_and_never_passes_a_check(capture: Capture) -> None:
     database = capture.database
     database.sql("CREATE TABLE dropped (id int PRIMARY KEY)", "CREATE TABLE late (id int)")

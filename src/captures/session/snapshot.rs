@@ -104,6 +104,13 @@ impl Session<'_> {
         self.tables.has_new_snapshot || self.reading.start != Start::Reached
     }
 
+    /// Whether a snapshot is going to read all rows of the table after the stream's present change.
+    pub(super) fn will_read_all_rows(&self, oid: Oid) -> bool {
+        let progress = self.tables.progress(oid);
+        let is_unbegun = progress.is_some_and(|it| it.after.is_none() && !it.is_read);
+        is_unbegun && self.is_before_snapshots() && self.reading.held.is_none()
+    }
+
     /// The table that is read next, and when.
     fn next_step(&self) -> Option<(Oid, Instant)> {
         let awaits_mark =

@@ -250,8 +250,12 @@ impl Session<'_> {
             *target = Box::pin(self.prepare_with_types(table, target.types.clone())).await?;
             is_replaced = true;
         }
-        if operation.new_row().is_some_and(|row| target.layout.loses_value(row)) {
-            self.tables.doubt(target.layout.table.oid, Doubt::LostValue);
+        // The value of an earlier change may have been corrected since. If not, the snapshot meets it.
+        let oid = target.layout.table.oid;
+        if operation.new_row().is_some_and(|row| target.layout.loses_value(row))
+            && (matches!(operation, Operation::Read(_)) || !self.will_read_all_rows(oid))
+        {
+            self.tables.doubt(oid, Doubt::LostValue);
         }
         Ok(is_replaced)
     }

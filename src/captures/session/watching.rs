@@ -352,7 +352,10 @@ impl Session<'_> {
         let mut published = BTreeSet::new();
         for table in self.tables.listed.values() {
             published.insert((&table.schema, &table.name));
-            published.extend(table.roots.iter().map(|(schema, name)| (schema, name)));
+            // Changes that come under the name of a partition count only if that is chosen too.
+            if self.options.chooses(&table.schema, &table.name) {
+                published.extend(table.roots.iter().map(|(schema, name)| (schema, name)));
+            }
         }
         let mut omissions = Vec::new();
         for Publishable { schema, name, has_identity } in &tables {

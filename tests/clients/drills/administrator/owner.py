@@ -106,6 +106,9 @@ def take_over(world: World) -> None:
             if (said := world.brokers.order(*words, connect.url)).code != 0:
                 raise Finding("a handover is refused", said.text)
         connect.shutdown()
+    # A connector takes any unique index for the table's key, and the command names those that are too weak.
+    for name in re.findall(r"(\S+) has a key that several rows can share", said.text):
+        world.quiet.pop(name, None)
 
 
 def correct_misfits(world: World) -> None:
