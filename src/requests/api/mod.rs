@@ -59,6 +59,7 @@
 //! * `masks/` masks fields for readers without the right.
 //! * `moved.rs` redirects clients after a planned switchover to another cluster.
 //! * `auto_create.rs` creates topics on demand.
+//! * `questions.rs` has the questions that our tools and nodes ask a broker, each with its permission.
 //! * `clients.rs` counts what each client costs.
 
 pub mod answer;
@@ -101,6 +102,7 @@ mod outdated;
 pub mod permissions;
 pub mod policy;
 pub mod producer_ids;
+mod questions;
 mod quorum;
 pub mod refusals;
 pub(crate) mod refused_batches;

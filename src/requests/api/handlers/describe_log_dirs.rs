@@ -5,29 +5,24 @@
 //! with the number of missing records. KAFKA_STORAGE_ERROR: the directory is offline. A full directory has no
 //! usable bytes, whatever is left of its reserve.
 //!
-//! Vltava's tools and nodes also use this request for questions of their own, in tagged fields. A
-//! request with such a question gets only the answer to it.
+//! Vltava's tools and nodes also use this request for questions of their own, in tagged fields
+//! ([`crate::api::questions`]).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::api::clients;
 use crate::api::context::Call;
-use crate::api::tables::statuses;
-use crate::api::{captures, events, permissions, problems, topic_usage, undo, unread};
+use crate::api::questions::Question;
+use crate::api::{permissions, problems, undo};
 use vltava_client::problems::attach_services;
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
-use vltava_log::names::ENCRYPTION_KEYS;
-use vltava_protocol::comparison::{Question, Subject};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
-use vltava_protocol::json::{decode, encode};
 use vltava_protocol::log_ends::{self, Report};
 use vltava_protocol::problems::attach;
 use vltava_protocol::types::PartitionId;
-use vltava_protocol::unread::Position;
 use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
     DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -38,95 +33,16 @@ use vltava_replicas::partition::log_ends::Surveyor;
 use vltava_replicas::partition::replica::Replica;
 
 /// Answers the question in the request's tagged fields, if it has one, and otherwise describes the
-/// directories. Each question has its own permission.
+/// directories.
 pub(crate) async fn handle(
     call: Call,
     request: DescribeLogDirsRequest,
 ) -> Result<DescribeLogDirsResponse, ErrorCode> {
-    // Questions for the check whether a partition's replicas are equal. A question that this
-    // release does not know gets an error. If it were ignored, a later release would mistake this
-    // broker for a Kafka broker, which ignores all of them.
-    let question = Question::from_request(&request).map_err(|_| ErrorCode::InvalidRequest)?;
-    if let Some(question) = question
-        && let Some(comparer) = &call.context.comparer
-    {
-        // A tool asks only whether the replicas are equal (`Verdict`). Brokers ask each other for
-        // offsets and digests. Those need another permission, because a digest of few offsets
-        // would let its reader guess the records.
-        let permission = match question.subject {
-            Subject::Verdict => &permissions::COMPARE_REPLICAS,
-            Subject::Extent | Subject::Digest(_) => &permissions::DIGEST_REPLICA,
-        };
-        call.check_cluster(permission).await?;
-        return Ok(comparer.answer(question).await.response());
+    if let Some(question) = Question::find(&request)? {
+        return question.answer(&call).await;
     }
-    // A group's coordinator asks what is unread after the group's offsets.
-    if let Some(json) = request.unknown_tags.get(tag::UNREAD) {
-        return answer_unread(&call, json).await;
-    }
-    if let Some(json) = request.unknown_tags.get(tag::SHARED_USES) {
-        return accept_uses(&call, json).await;
-    }
-
-    // These two answers need no permission as a whole: they leave out what the caller may not see.
-    let mut response = DescribeLogDirsResponse::default();
-    if let Some(json) = request.unknown_tags.get(tag::EVENTS) {
-        let answer = events::answer(&call, &decode(json).or(Err(ErrorCode::InvalidRequest))?).await;
-        response.unknown_tags.push(tag::EVENTS, encode(&answer).as_bytes());
-        return Ok(response);
-    }
-    if request.unknown_tags.get(tag::TENANTS).is_some() {
-        let tenants = crate::api::tenants::visible(&call).await;
-        response.unknown_tags.push(tag::TENANTS, encode(&tenants).as_bytes());
-        return Ok(response);
-    }
-
-    // The questions of `vltava clients` and `vltava tables` need the API's usual permission.
     call.check_cluster(&permissions::DESCRIBE_LOG_DIRS).await?;
-    if let Some(json) = request.unknown_tags.get(tag::CLIENTS) {
-        let question = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
-        let report = clients::answer(&call, question).await?;
-        response.unknown_tags.push(tag::CLIENTS, encode(&report).as_bytes());
-        return Ok(response);
-    }
-    if let Some(json) = request.unknown_tags.get(tag::TOPIC_USAGE) {
-        let question = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
-        let report = topic_usage::answer(&call, &question).await;
-        response.unknown_tags.push(tag::TOPIC_USAGE, encode(&report).as_bytes());
-        return Ok(response);
-    }
-    if request.unknown_tags.get(tag::TABLES).is_some() {
-        response.unknown_tags.push(tag::TABLES, encode(&statuses(&call.context)).as_bytes());
-        return Ok(response);
-    }
-    if request.unknown_tags.get(tag::CAPTURES).is_some() {
-        let statuses = captures::visible_statuses(&call).await?;
-        response.unknown_tags.push(tag::CAPTURES, encode(&statuses).as_bytes());
-        return Ok(response);
-    }
-    if request.unknown_tags.get(tag::ENCRYPTED).is_some() {
-        let topics = Vec::from_iter(topics_with_encrypted_files(&call).await?);
-        response.unknown_tags.push(tag::ENCRYPTED, topics.join(",").as_bytes());
-        return Ok(response);
-    }
     describe_directories(call, request).await
-}
-
-/// The topics that have data keys on this broker, whatever their settings are now. No log is opened.
-async fn topics_with_encrypted_files(call: &Call) -> Result<BTreeSet<String>, ErrorCode> {
-    let mut topics = BTreeSet::new();
-    let Some(logs) = &call.context.logs else { return Ok(topics) };
-    for (index, dir) in logs.dirs().iter().enumerate().filter(|(_, dir)| !dir.is_offline()) {
-        let mut replicas = call.context.partitions.all();
-        replicas.retain(|replica| replica.log_dir() == index);
-        let path = dir.path().to_owned();
-        let encrypted = dir.device().run(move || {
-            replicas.retain(|it| path.join(it.name.to_string()).join(ENCRYPTION_KEYS).exists());
-            replicas
-        });
-        topics.extend(encrypted.await?.iter().map(|replica| replica.name.topic.clone()));
-    }
-    Ok(topics)
 }
 
 /// Lists the requested replicas in each directory of `log.dirs`, and adds the node's problems.
@@ -175,7 +91,7 @@ async fn describe_directories(
             // There is no earlier report to reuse. A report that lacks some replicas is sent too.
             let (report, _) = surveyor.survey(&leaderless, &Report::new()).await;
             log_ends::attach(&mut response.unknown_tags, &report);
-        } else {
+        } else if request.unknown_tags.get(tag::REPORT).is_some() {
             // Report the problems that the response has no field for, and the findings of the
             // periodic health checks.
             let mut node_problems = problems::beside_log_dirs(&call.context);
@@ -188,26 +104,6 @@ async fn describe_directories(
         // `vltava undo` may ask for the deleted data that this node can still restore.
         undo::list(&call, &request.unknown_tags, &mut response.unknown_tags).await?;
     }
-    Ok(response)
-}
-
-/// Answers a group coordinator that asks what is unread after the positions in `json`.
-async fn answer_unread(call: &Call, json: &[u8]) -> Result<DescribeLogDirsResponse, ErrorCode> {
-    call.check_cluster(&permissions::DIGEST_REPLICA).await?;
-    let positions: Vec<Position> = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
-    let answers = unread::answer(&call.context, &positions).await;
-    let mut response = DescribeLogDirsResponse::default();
-    response.unknown_tags.push(tag::UNREAD, encode(&answers).as_bytes());
-    Ok(response)
-}
-
-/// Takes what another broker knows of the use of topics.
-async fn accept_uses(call: &Call, json: &[u8]) -> Result<DescribeLogDirsResponse, ErrorCode> {
-    call.check_cluster(&permissions::USAGE_FROM_BROKER).await?;
-    let uses = decode(json).map_err(|_| ErrorCode::InvalidRequest)?;
-    call.context.topic_usage.ledger.lock().merge(uses);
-    let mut response = DescribeLogDirsResponse::default();
-    response.unknown_tags.push(tag::SHARED_USES, &[]);
     Ok(response)
 }
 
