@@ -30,21 +30,6 @@ const MOVED: &[(&str, &str)] = &[
     ("transaction", "transactions"),
 ];
 
-/// Module aliases that `RUST_LOG` accepts but log lines never show, in the format of `MOVED`.
-const ALIASES: &[(&str, &str)] = &[
-    ("api::mirrors::copier", "mirrors::link_sync"),
-    ("api::mirrors::steward", "mirrors::link_coordinator"),
-    ("cli::clients::producer", "client::producer"),
-    ("console::actor", "web::access::actor"),
-    ("gateway::actor", "web::access::actor"),
-    ("gateway::logins", "web::access::logins"),
-    ("node::console", "node::wiring::console"),
-    ("node::tiering", "node::wiring::tiering"),
-    ("remote_read::mending", "replicas::remote_read::repairing"),
-    ("share_partition::giving_up", "share::partition::dead_lettering"),
-    ("tiering::sweeping", "tiering::diskless_deleting"),
-];
-
 /// Returns the rest of `path` after `module`, if `path` is `module` or lies below it.
 fn below<'a>(path: &'a str, module: &str) -> Option<&'a str> {
     path.strip_prefix(module).filter(|rest| rest.is_empty() || rest.starts_with("::"))
@@ -89,11 +74,9 @@ pub(super) fn for_targets(directives: &str) -> String {
 /// Returns the Rust module paths that the log name `name` may stand for. Some of them may not exist,
 /// which is harmless, because such a path matches nothing.
 fn paths_of(name: &str) -> impl Iterator<Item = String> {
-    let moved = MOVED.iter().chain(ALIASES).filter_map(move |(log_name, path)| {
-        match below(name, log_name) {
-            Some(rest) => Some(format!("{path}{rest}")),
-            None => log_name.starts_with(name).then(|| (*path).to_owned()),
-        }
+    let moved = MOVED.iter().filter_map(move |(log_name, path)| match below(name, log_name) {
+        Some(rest) => Some(format!("{path}{rest}")),
+        None => log_name.starts_with(name).then(|| (*path).to_owned()),
     });
     let inner = UNNAMED_CRATES.iter().map(move |unnamed| format!("{unnamed}::{name}"));
     moved.chain(inner).chain([name.to_owned()])
@@ -131,7 +114,7 @@ mod tests {
 
     #[test]
     fn every_listed_module_exists() {
-        for path in MOVED.iter().chain(ALIASES).map(|(_, path)| path).chain(&UNNAMED_CRATES) {
+        for path in MOVED.iter().map(|(_, path)| path).chain(&UNNAMED_CRATES) {
             let place = Path::new("src").join(path.replace("::", "/"));
             assert!(place.is_dir() || place.with_extension("rs").is_file(), "{path}");
         }

@@ -1,8 +1,7 @@
 //! Distinguishes a Vltava node from an Apache Kafka node.
 //!
 //! A node of Vltava adds an empty tagged field to its ApiVersions response, and only for a client that names Vltava as
-//! its software. Other clients get the same bytes as from Kafka. A node's registration has the same field, which a
-//! controller of Kafka skips.
+//! its software. Other clients get the same bytes as from Kafka.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +17,7 @@ pub const SOFTWARE: &str = "vltava";
 /// The ApiVersions version to use. Every KRaft node knows it, and it has tagged fields.
 const VERSION: i16 = 3;
 /// The time that each of several brokers has to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// Whether a client with this `software` is Vltava.
 pub fn is_own(software: &str) -> bool {
@@ -36,18 +35,6 @@ pub fn attach(tags: &mut UnknownTags, software: &str, serves_diskless: bool) {
     }
 }
 
-/// The tagged fields that mark a registration as Vltava's.
-pub fn mark() -> UnknownTags {
-    let mut tags = UnknownTags::default();
-    tags.push(tag::VLTAVA, &[]);
-    tags
-}
-
-/// Whether a message with these tagged fields is Vltava's.
-pub fn is_marked(tags: &UnknownTags) -> bool {
-    tags.get(tag::VLTAVA).is_some()
-}
-
 /// Whether Vltava is at the other end.
 pub async fn is_vltava(connection: &Connection) -> Result<bool, ClientError> {
     has_tag(connection, tag::VLTAVA).await
@@ -61,14 +48,21 @@ pub async fn serves_diskless(connection: &Connection) -> Result<bool, ClientErro
 /// Those of `brokers` that count the replicas which a reassignment is adding when they cap
 /// `min.insync.replicas`: they run Kafka, or Vltava up to 0.5.0. One that does not answer is left out.
 pub async fn counting_new_replicas(cluster: &mut Cluster, brokers: &[NodeId]) -> BTreeSet<NodeId> {
-    let mut counting = BTreeSet::new();
-    let request = request(UnknownTags::default());
-    for (id, answer) in cluster.ask_each(brokers, &request, ANSWER_MAX).await {
-        if answer.is_ok_and(|answer| answer.unknown_tags.get(tag::WRITES_WHILE_ADDING).is_none()) {
-            counting.insert(id);
-        }
-    }
-    counting
+    let answers = brokers_by_tag(cluster, brokers, tag::WRITES_WHILE_ADDING).await;
+    answers.into_iter().filter_map(|(id, has_tag)| (!has_tag).then_some(id)).collect()
+}
+
+/// Each of `brokers` that answers, and whether its ApiVersions response has the field `wanted`.
+pub(crate) async fn brokers_by_tag(
+    cluster: &mut Cluster,
+    brokers: &[NodeId],
+    wanted: u32,
+) -> Vec<(NodeId, bool)> {
+    let answers = cluster.ask_each(brokers, &request(UnknownTags::default()), ANSWER_MAX).await;
+    answers
+        .into_iter()
+        .filter_map(|(id, answer)| Some((id, answer.ok()?.unknown_tags.get(wanted).is_some())))
+        .collect()
 }
 
 async fn has_tag(connection: &Connection, wanted: u32) -> Result<bool, ClientError> {

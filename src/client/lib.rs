@@ -45,6 +45,7 @@ pub mod pool;
 pub mod problems;
 pub mod produce;
 pub mod producer;
+pub mod release;
 pub mod requests;
 mod security;
 pub mod survey;

@@ -461,8 +461,7 @@ fn small_buffers(config: &Config) -> impl Iterator<Item = String> {
     })
 }
 
-/// Warnings for settings that Kafka refuses. Existing nodes may have them, because earlier releases accepted them
-/// silently.
+/// Warnings for settings that Kafka refuses. A node works with them, so they need not stop it.
 pub fn refused_by_kafka(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     let delay_ms = i64::from(config.connection_failed_authentication_delay_ms());

@@ -9,12 +9,9 @@ use std::ops::RangeInclusive;
 use crate::brokers::BrokerTransition;
 use crate::machine::Machine;
 use crate::requests::Decision;
-use vltava_client::identity;
 use vltava_metadata::features::METADATA_VERSION;
-use vltava_metadata::support;
 use vltava_metadata::topics::is_reserved;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::extensions::feature::NODE;
 use vltava_protocol::types::{Millis, Uuid};
 use vltava_protocol::wire::messages::broker_registration::{
     self, BrokerRegistrationRequest, BrokerRegistrationResponse, Feature,
@@ -75,7 +72,7 @@ impl Machine {
             incarnation_id: request.incarnation_id,
             rack: request.rack.clone(),
             end_points: request.listeners.iter().map(broker_endpoint).collect(),
-            features: broker_features(request),
+            features: request.features.iter().map(broker_feature).collect(),
             fenced: true,
             ..Default::default()
         };
@@ -166,10 +163,9 @@ impl Machine {
 
         // Vltava's own abilities, such as masking fields, are listed among the features. Refuse a
         // broker that lacks an ability that the cluster uses.
-        let features = broker_features(request);
-        let names: Vec<_> = features.iter().map(|feature| &*feature.name).collect();
+        let names: Vec<_> = request.features.iter().map(|feature| &*feature.name).collect();
         let is_broker = true;
-        self.check_abilities(&names, is_broker)
+        self.check_abilities(&names, &request.unknown_tags, is_broker)
     }
 
     /// Checks that the broker names its log directories, and that their ids are valid and unique in
@@ -266,14 +262,9 @@ impl Machine {
 
         // A refusal only informs the operator: a Kafka controller stays a voter in the quorum,
         // whether it is registered or not.
-        let mut names: Vec<_> =
-            request.features.iter().map(|feature| feature.name.as_str()).collect();
-        if identity::is_marked(&request.unknown_tags) {
-            // The tag shows that the controller runs Vltava, which counts as the feature `NODE`.
-            names.push(NODE);
-        }
+        let names: Vec<_> = request.features.iter().map(|feature| &*feature.name).collect();
         let is_broker = false;
-        if let Err(error) = self.check_abilities(&names, is_broker) {
+        if let Err(error) = self.check_abilities(&names, &request.unknown_tags, is_broker) {
             tracing::info!(controller = request.controller_id, %error, "controller registration refused");
             return Decision::reply(ControllerRegistrationResponse {
                 error_code: error.code.code(),
@@ -372,19 +363,6 @@ fn broker_endpoint(listener: &broker_registration::Listener) -> BrokerEndpoint {
         security_protocol: listener.security_protocol,
         ..Default::default()
     }
-}
-
-/// The features to store for a broker. Releases up to 568dc3d6 show by a tag alone that they are Vltava.
-fn broker_features(request: &BrokerRegistrationRequest) -> Vec<BrokerFeature> {
-    let mut features: Vec<_> = request.features.iter().map(broker_feature).collect();
-    if identity::is_marked(&request.unknown_tags)
-        && features.iter().all(|feature| feature.name != NODE)
-    {
-        let name = NODE.to_owned();
-        let max_supported_version = support::LEVELS.max;
-        features.push(BrokerFeature { name, max_supported_version, ..Default::default() });
-    }
-    features
 }
 
 fn broker_feature(feature: &Feature) -> BrokerFeature {

@@ -9,18 +9,28 @@ use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::support::{self, Ability, Rule, Usage};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::{feature, tag};
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_raft::events::VersionedRecord;
 
 impl Machine {
-    /// Refuses a node that lacks an ability that the cluster uses. `features` are the names of the
-    /// features in its registration. Each ability's `rule` says whether all nodes need it, or only
+    /// Refuses a node that lacks an ability that the cluster uses, or that is too old. `features` and
+    /// `tags` are from its registration. Each ability's `rule` says whether all nodes need it, or only
     /// brokers. The error lists every missing ability, with the harm and the remedy.
     pub(crate) fn check_abilities(
         &self,
         features: &[&str],
+        tags: &UnknownTags,
         is_broker: bool,
     ) -> Result<(), ApiError> {
+        // Each node of 0.5.0 names this feature.
+        if tags.get(tag::VLTAVA).is_some() && !features.contains(&feature::CAPTURES) {
+            let text =
+                "The node cannot join, because it runs a Vltava older than 0.5.0. Upgrade it.";
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
+        }
+
         let mut reasons = Vec::new();
         for ability in support::ALL {
             let Ability { rule, lacked_by, harm, remedy, .. } = ability;

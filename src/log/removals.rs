@@ -64,15 +64,14 @@ impl Removals {
         numbers.map(i64::to_be_bytes).concat()
     }
 
-    /// Reads the tagged field. Release 0.4.0 sends only the first four numbers, and a later release
-    /// may append more.
+    /// Reads the tagged field. Release 0.5.0 may omit the size, and a later release may append more.
     pub fn decode(field: &[u8]) -> Option<Self> {
         let mut numbers = field.as_chunks().0.iter().copied().map(i64::from_be_bytes);
         let start = numbers.next()?;
         let explained_start = numbers.next()?;
         let ordered_start = numbers.next()?;
         let compacted_to = numbers.next()?;
-        let deleted_start = numbers.next().unwrap_or(ordered_start);
+        let deleted_start = numbers.next()?;
         let bytes = numbers.next().and_then(|bytes| u64::try_from(bytes).ok());
         Some(Self { start, explained_start, ordered_start, compacted_to, deleted_start, bytes })
     }

@@ -72,7 +72,7 @@ pub enum Rule {
     FallsBack,
 }
 
-const KAFKA: &str = "Apache Kafka or an earlier Vltava";
+const KAFKA: &str = "Apache Kafka";
 
 /// Encryption at rest.
 pub const ENCRYPTION: Ability = Ability {
@@ -103,7 +103,7 @@ const MIRRORS: Ability = Ability {
 pub const SWITCH: Ability = Ability {
     name: "switch",
     feature: feature::SWITCH,
-    lacked_by: "Apache Kafka, or Vltava up to 0.3.0",
+    lacked_by: KAFKA,
     usage: Usage::Switch,
     rule: Rule::RefusesNodes,
     harm: "would accept writes to a fenced topic, and send no client on",
@@ -138,7 +138,7 @@ const DISKLESS: Ability = Ability {
 pub const MASKS: Ability = Ability {
     name: "masks",
     feature: feature::MASKS,
-    lacked_by: "Apache Kafka or an earlier Vltava, or has no authorizer",
+    lacked_by: "Apache Kafka, or has no authorizer",
     usage: Usage::Topic(|settings| masks::tags_in(settings).next().is_some()),
     rule: Rule::RefusesNodes,
     harm: "masks no fields: every reader would see them",
@@ -149,7 +149,7 @@ pub const MASKS: Ability = Ability {
 pub const PSEUDONYMS: Ability = Ability {
     name: "pseudonyms",
     feature: feature::PLATFORMS,
-    lacked_by: SWITCH.lacked_by,
+    lacked_by: KAFKA,
     usage: Usage::Topic(masks::has_details),
     rule: Rule::RefusesNodes,
     harm: "makes no pseudonyms, and would show keys, headers and unlisted fields",
@@ -160,7 +160,7 @@ pub const PSEUDONYMS: Ability = Ability {
 pub const LINKS: Ability = Ability {
     name: "link",
     feature: feature::PLATFORMS,
-    lacked_by: SWITCH.lacked_by,
+    lacked_by: KAFKA,
     usage: Usage::Link,
     rule: Rule::RefusesNodes,
     harm: "knows no link that renames topics, gives them settings, or is opened by its source",
@@ -170,7 +170,7 @@ pub const LINKS: Ability = Ability {
 const TENANTS: Ability = Ability {
     name: "tenants",
     feature: feature::PLATFORMS,
-    lacked_by: SWITCH.lacked_by,
+    lacked_by: KAFKA,
     usage: Usage::Topic(|settings| settings.keys().any(|key| tenants::prefix_in(key).is_some())),
     rule: Rule::Warns,
     harm: "holds no tenant to its limits of disk and partitions",
@@ -204,7 +204,7 @@ const QUEUES: Ability = Ability {
 pub const LAST_VALUES: Ability = Ability {
     name: "last-values",
     feature: feature::PLATFORMS,
-    lacked_by: SWITCH.lacked_by,
+    lacked_by: KAFKA,
     usage: Usage::Topic(|settings| tables::mode_in(settings) == Some(tables::Mode::Last)),
     rule: Rule::Warns,
     harm: "writes no tables of last values, so these fall behind",
@@ -215,7 +215,7 @@ pub const LAST_VALUES: Ability = Ability {
 pub const TABLES: Ability = Ability {
     name: "table",
     feature: feature::TABLES,
-    lacked_by: "Apache Kafka or Vltava up to 0.2.0, or has no iceberg.location",
+    lacked_by: "Apache Kafka, or has no iceberg.location",
     usage: Usage::Topic(|settings| tables::mode_in(settings).is_some()),
     rule: Rule::Warns,
     harm: "writes no Iceberg tables, so these fall behind",
@@ -226,7 +226,7 @@ pub const TABLES: Ability = Ability {
 pub const CAPTURES: Ability = Ability {
     name: "capture",
     feature: feature::CAPTURES,
-    lacked_by: LEADER_RACKS.lacked_by,
+    lacked_by: KAFKA,
     usage: Usage::Capture,
     rule: Rule::RefusesNodes,
     harm: "runs no captures, so their slots would fill the disks of their databases",
@@ -237,7 +237,7 @@ pub const CAPTURES: Ability = Ability {
 pub const RECOVERY: Ability = Ability {
     name: "recovery",
     feature: feature::RECOVERY,
-    lacked_by: "Apache Kafka, or Vltava 0.1.0",
+    lacked_by: KAFKA,
     usage: Usage::Automatic,
     rule: Rule::FallsBack,
     harm: "reports no log ends, so its partitions may elect a worse copy, and keeps no records that it cuts",
@@ -248,7 +248,7 @@ pub const RECOVERY: Ability = Ability {
 pub const UNDO: Ability = Ability {
     name: "undo",
     feature: feature::UNDO,
-    lacked_by: "Apache Kafka, or Vltava 0.1.0",
+    lacked_by: KAFKA,
     usage: Usage::Automatic,
     rule: Rule::FallsBack,
     harm: "keeps nothing for `vltava undo`, and as the active controller records no act",
@@ -259,7 +259,7 @@ pub const UNDO: Ability = Ability {
 pub const STREAM: Ability = Ability {
     name: "stream",
     feature: feature::STREAM,
-    lacked_by: "Apache Kafka, or Vltava 0.1.0",
+    lacked_by: KAFKA,
     usage: Usage::Automatic,
     rule: Rule::FallsBack,
     harm: "replicates with one fetch at a time, which is slower over a distance",
@@ -270,7 +270,7 @@ pub const STREAM: Ability = Ability {
 pub const COMPARISON: Ability = Ability {
     name: "comparison",
     feature: feature::COMPARISON,
-    lacked_by: "Apache Kafka, or Vltava up to 0.2.0",
+    lacked_by: KAFKA,
     usage: Usage::Automatic,
     rule: Rule::FallsBack,
     harm: "is not compared with other replicas, removes tombstones that they lack, and may miss tombstones itself",
@@ -281,7 +281,7 @@ pub const COMPARISON: Ability = Ability {
 pub const LEADER_RACKS: Ability = Ability {
     name: "leader-racks",
     feature: feature::LEADER_RACKS,
-    lacked_by: "Apache Kafka, or Vltava up to 0.4.0",
+    lacked_by: KAFKA,
     usage: Usage::Automatic,
     rule: Rule::FallsBack,
     harm: "as the active controller ignores leader.racks, and prefers the first replica",
@@ -348,9 +348,7 @@ pub fn registered(config: &Config) -> impl Iterator<Item = (&'static str, Versio
 impl Ability {
     /// Whether a feature of this name proves the ability.
     pub fn is_proved_by(&self, name: &str) -> bool {
-        // Releases up to 568dc3d6 register only these two.
         name == self.feature
-            || (self.feature == feature::NODE && [feature::GROUPS, feature::MASKS].contains(&name))
     }
 
     fn is_among(&self, features: &SupportedFeatures) -> bool {

@@ -13,7 +13,7 @@ use super::rolling::order::{self, Member};
 use super::rolling::report::{self, Harm, Outcome};
 use super::rolling::waiting::Watcher;
 use super::rolling::{self, shell};
-use vltava_client::Cluster;
+use vltava_client::{Cluster, release};
 use vltava_operations::health::{ClusterState, Level};
 use vltava_protocol::types::NodeId;
 use vltava_tools::argparse::Parsed;
@@ -41,6 +41,12 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     if state.active().is_none() {
         // Refuse to roll: only the active controller can list the other controllers, so they would be skipped.
         return Err(Failure::new("no controller is active, and nothing was restarted"));
+    }
+    if let Some(id) = release::outdated_brokers(cluster).await?.first() {
+        return Err(Failure::new(format!(
+            "broker {id} runs a Vltava older than 0.5.0, and nothing was restarted: {}",
+            release::ADVICE
+        )));
     }
     let layout = layout_of(&state);
     let mut remaining = rolling::members(parsed, cluster, &layout).await?;

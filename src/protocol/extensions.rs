@@ -6,6 +6,7 @@
 //! The settings that Kafka does not have are in `config::keys`: the table `OWN`, and the keys with the mark `Own`.
 
 /// Tagged fields. Kafka counts its own up from 0, and skips those that it does not know.
+/// Releases up to 0.5.0 also send 30,303, 30,330 and 30,351, so these numbers are taken.
 pub mod tag {
     /// In DescribeLogDirs and DescribeQuorum: asks for a node's problems, and returns them ([`crate::problems`]).
     pub const REPORT: u32 = 30_352;
@@ -16,17 +17,14 @@ pub mod tag {
     pub const OWN_REPORT: u32 = 30_403;
     /// In DescribeLogDirs between brokers: asks what groups have not read, and returns that ([`crate::unread`]).
     pub const UNREAD: u32 = 30_404;
-    /// In the responses to requests without `REPORT`: the texts of a node's failures.
-    pub const PROBLEMS: u32 = 30_303;
-    /// Empty, in ApiVersions responses and in registrations: the node runs Vltava (`client::identity`).
+    /// Empty, in ApiVersions responses: the node runs Vltava (`client::identity`). Releases up to 0.5.0 have it in
+    /// their registrations too.
     pub const VLTAVA: u32 = 30_304;
     /// Empty, in ApiVersions responses: the broker can serve diskless topics.
     pub const SERVES_DISKLESS: u32 = 30_305;
     /// Empty, in ApiVersions responses: as a leader, the broker takes writes while a reassignment adds replicas,
     /// because these do not count for the cap of `min.insync.replicas`.
     pub const WRITES_WHILE_ADDING: u32 = 30_349;
-    /// Beside `PROBLEMS`: the texts of notices.
-    pub const NOTICES: u32 = 30_351;
     /// In ApiVersions: asks for a node's time and a controller's safety settings, and returns them (`client::survey`).
     pub const SURVEY: u32 = 30_350;
     /// In the principal of an Envelope: the groups of the client's login (`principal`).
@@ -50,8 +48,6 @@ pub mod tag {
     /// In BrokerHeartbeat requests: the ends of logs without a leader ([`crate::log_ends`]). In DescribeLogDirs: asks
     /// for them, and returns them.
     pub const LOG_ENDS: u32 = 30_329;
-    /// Beside `PROBLEMS`: the texts of problems that need a person, such as records that are set aside.
-    pub const SET_ASIDE: u32 = 30_330;
     /// In Fetch: asks why a partition has no records, and returns the end of the gap (`client::consumer::gap`).
     pub const GAP: u32 = 30_307;
     /// In DescribeCluster: asks whether a node is empty, joining or stopping, and returns that (`client::membership`).

@@ -2,8 +2,7 @@
 //! alerts. Verdicts depend on the code and the severity; the text is only for people. `node::conditions` looks for
 //! them, and docs/run/conditions.md has a row for each.
 //!
-//! A tool asks with the empty field [`tag::REPORT`], and gets the problems there as JSON. Tools of earlier releases do
-//! not ask, and get the texts in three fields, by their severity.
+//! A tool asks with the empty field [`tag::REPORT`], and gets the problems there as JSON.
 
 use serde::{Deserialize, Serialize};
 
@@ -354,9 +353,11 @@ impl Problem {
 
     /// Whether `node` could not return after a stop.
     pub fn would_strand(&self, node: NodeId) -> bool {
-        // Earlier releases send only the code of a key that a restart would lose.
-        let affects_its_node = self.strands.is_some() || self.code == Code::MasterKeyUnconfirmed;
-        self.strands == Some(AffectedNodes::All) || (affects_its_node && self.node == node)
+        match self.strands {
+            Some(AffectedNodes::All) => true,
+            Some(_) => self.node == node,
+            None => false,
+        }
     }
 
     /// The problem of a full log directory.
@@ -373,15 +374,6 @@ impl Problem {
     pub fn hangs(path: &str) -> Self {
         Code::DiskHangs.problem(format!("the disk of the directory {path} does not answer"))
     }
-
-    /// The field in which tools of earlier releases expect the text.
-    const fn earlier_tag(&self) -> u32 {
-        match self.severity {
-            Severity::Attention => tag::SET_ASIDE,
-            Severity::Fine | Severity::Notice | Severity::Unknown => tag::NOTICES,
-            Severity::Degraded | Severity::Failing => tag::PROBLEMS,
-        }
-    }
 }
 
 /// The tagged fields of a request that asks for a node's problems.
@@ -391,61 +383,20 @@ pub fn question() -> UnknownTags {
     tags
 }
 
-/// Adds a node's problems to the tagged fields of a response, in the form that the request has `asked` for.
+/// Adds a node's problems to the tagged fields of a response, if the request has `asked` for them.
 pub fn attach(asked: &UnknownTags, answer: &mut UnknownTags, problems: &[Problem]) {
     if asked.get(tag::REPORT).is_some() {
-        return answer.push(tag::REPORT, encode(&problems).as_bytes());
-    }
-
-    for tag in [tag::PROBLEMS, tag::SET_ASIDE, tag::NOTICES] {
-        let lines: Vec<_> = problems
-            .iter()
-            .filter(|problem| problem.earlier_tag() == tag)
-            .map(|problem| problem.text.as_str())
-            .collect();
-        if !lines.is_empty() {
-            answer.push(tag, lines.join("\n").as_bytes());
-        }
+        answer.push(tag::REPORT, encode(&problems).as_bytes());
     }
 }
 
 /// The problems in the tagged fields of a response of `node`.
 pub fn attached(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
-    let problems = match tags.get(tag::REPORT) {
-        Some(json) => decode(json).unwrap_or_else(|_| {
-            vec![Code::Unanswered.problem("sends a report that this tool cannot read")]
-        }),
-        None => read_legacy_texts(tags),
-    };
+    let Some(json) = tags.get(tag::REPORT) else { return Vec::new() };
+    let problems: Vec<Problem> = decode(json).unwrap_or_else(|_| {
+        vec![Code::Unanswered.problem("sends a report that this tool cannot read")]
+    });
     problems.into_iter().map(|problem| problem.on(node)).collect()
-}
-
-/// Reads the problems of a node up to release 0.2.0, which sends only texts.
-fn read_legacy_texts(tags: &UnknownTags) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for tag in [tag::PROBLEMS, tag::SET_ASIDE, tag::NOTICES] {
-        for line in String::from_utf8_lossy(tags.get(tag).unwrap_or_default()).lines() {
-            problems.push(legacy_code(tag, line).problem(line));
-        }
-    }
-    problems
-}
-
-/// Infers the code of a text that an old node has sent in the field `tag`. Matching on the words is
-/// safe, because the texts of those releases can no longer change.
-fn legacy_code(tag: u32, line: &str) -> Code {
-    let subject = line.split_once(": ").map_or(line, |(subject, _)| subject);
-    let is_about_key = subject.starts_with("the master key ");
-    match tag {
-        tag::SET_ASIDE => Code::RecordsSetAside,
-        tag::NOTICES => Code::Safeguard,
-        _ if is_about_key && subject.contains(" stays in use, ") => Code::MasterKeyUnconfirmed,
-        _ if is_about_key => Code::MasterKeyMissing,
-        _ if line.starts_with("the disk of") && line.ends_with(" does not answer") => {
-            Code::DiskHangs
-        }
-        _ => Code::Other,
-    }
 }
 
 #[cfg(test)]
@@ -465,15 +416,8 @@ mod tests {
     }
 
     #[test]
-    fn earlier_releases_exchange_texts() {
-        let problems = [
-            Code::MasterKeyUnconfirmed.problem("the master key a stays in use, but: why"),
-            Code::MasterKeyMissing.problem("the master key b is missing: it stays in use, once"),
-            Problem::hangs("/a"),
-            Code::RecordsSetAside.problem("some"),
-            Code::Safeguard.problem("a clock"),
-        ];
-        assert_eq!(sent(&UnknownTags::default(), &problems), problems);
+    fn a_client_that_does_not_ask_gets_no_problems() {
+        assert_eq!(sent(&UnknownTags::default(), &[Problem::hangs("/a")]), []);
     }
 
     #[test]

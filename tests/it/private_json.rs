@@ -29,7 +29,7 @@ const ELSEWHERE: [&str; 12] = [
     "iceberg-truncation",
     "quorum-history",
 ];
-/// In 0.4.0 all questions of switches and links had this one answer. Today each has its own.
+/// The recordings of 0.4.0 have this answer to all questions of switches and links. Today each has its own.
 const COMMON_ANSWER: &str = "switch-answer";
 /// Its checksum changes with each new field.
 const SEALED: &str = "undo-note-sealed";
@@ -53,24 +53,6 @@ fn each_type_reads_the_samples_of_all_releases() {
     for (name, _) in json_samples().concat() {
         let mut read = names.iter().chain(&ELSEWHERE).chain(&[COMMON_ANSWER]);
         assert!(read.any(|it| *it == name), "nothing reads {name}");
-    }
-}
-
-#[test]
-fn the_answers_of_a_switch_have_the_fields_of_the_common_answer_of_0_4_0() {
-    let released = samples(COMMON_ANSWER);
-    assert!(!released.is_empty());
-    for common in released {
-        let mut fields = serde_json::Map::new();
-        for (name, read) in decode_as_each(common.as_bytes()) {
-            if !name.starts_with(COMMON_ANSWER) {
-                continue;
-            }
-            let json = read.unwrap_or_else(|why| panic!("{name} cannot read it: {why}"));
-            assert!(has_all(common.as_bytes(), json.as_bytes()), "0.4.0 would misread {json}");
-            fields.extend(serde_json::from_str::<serde_json::Map<_, _>>(&json).unwrap());
-        }
-        assert!(has_all(encode(&fields).as_bytes(), common.as_bytes()), "a field is lost");
     }
 }
 

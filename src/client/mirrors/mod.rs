@@ -16,7 +16,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, TOPIC};
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::link_sync::{Outcome, Part, SyncStatus};
-use vltava_protocol::mirrors::questions::{ProbeQuestion, TopicsQuestion};
+use vltava_protocol::mirrors::questions::ProbeQuestion;
 use vltava_protocol::mirrors::state::{Described, Loss, Mirror, Status};
 use vltava_protocol::mirrors::switch::{FENCE, FENCE_STOPPED};
 use vltava_protocol::mirrors::{SOURCE_NAME, SOURCE_USER, TRUNCATE, resource_with};
@@ -176,21 +176,7 @@ fn change_resource(topic: &str, action: Action) -> AlterConfigsResource {
 /// A source that answers may be half working, so that its clients must leave it, or in production,
 /// with this cluster as a copy for tests. Only the operator knows whether it is to be fenced.
 pub async fn is_source_silent(cluster: &mut Cluster, link: &str) -> Result<bool, ClientError> {
-    let is_silent = match questions::ask(cluster, &ProbeQuestion(link.to_owned())).await {
-        Ok(source) => source.is_silent,
-        // Brokers up to 0.3.0 cannot fence at all.
-        Err(ClientError::Unsupported(_)) => false,
-        // A broker of 0.4.0 does not know the question, but can try to list the source's topics.
-        Err(ClientError::Api(_)) => {
-            match questions::ask(cluster, &TopicsQuestion(link.to_owned())).await {
-                Ok(_) => false,
-                Err(ClientError::Api(_)) => true,
-                Err(error) => return Err(error),
-            }
-        }
-        Err(error) => return Err(error),
-    };
-    Ok(is_silent)
+    Ok(questions::ask(cluster, &ProbeQuestion(link.to_owned())).await?.is_silent)
 }
 
 fn describe_resource_request(resource_type: i8, name: &str) -> DescribeConfigsRequest {

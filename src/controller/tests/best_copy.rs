@@ -2,9 +2,10 @@
 
 use super::histories::set_elr;
 use super::*;
-use vltava_client::identity;
 use vltava_metadata::topics::PartitionRegistration;
-use vltava_protocol::extensions::feature::RECOVERY;
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::feature::{CAPTURES, NODE, RECOVERY};
+use vltava_protocol::extensions::tag;
 use vltava_protocol::log_ends::{self, Holding, Inherited, LogEnd};
 use vltava_protocol::types::{NONE, TopicIdPartition};
 use vltava_protocol::wire::messages::alter_partition::{
@@ -161,18 +162,23 @@ fn a_replica_that_cannot_report_brings_back_the_last_known_leader() {
 }
 
 #[test]
+fn a_broker_before_0_5_0_cannot_join() {
+    let mut cluster = Cluster::after_power_failure();
+    let mut request = cluster.register(3, 1, -1);
+    request.unknown_tags.push(tag::VLTAVA, &[]);
+    assert_eq!(cluster.send(request.clone(), 4).error_code, ErrorCode::UnsupportedVersion.code());
+    request.features.push(Feature { name: CAPTURES.to_owned(), ..Default::default() });
+    assert_eq!(cluster.send(request, 4).error_code, 0);
+}
+
+#[test]
 fn kafkas_brokers_and_encrypted_topics_exclude_each_other() {
     let mut cluster = Cluster::after_power_failure();
     assert!(cluster.set("encryption.key", "k").unwrap().contains("broker 1 runs Apache Kafka"));
-    // The registration of 568dc3d6.
     for id in [1, 2] {
-        cluster.send(
-            BrokerRegistrationRequest {
-                unknown_tags: identity::mark(),
-                ..cluster.register(id, 3, -1)
-            },
-            4,
-        );
+        let mut request = cluster.register(id, 3, -1);
+        request.features.push(Feature { name: NODE.to_owned(), ..Default::default() });
+        cluster.send(request, 4);
     }
     for (key, joins) in [("k", false), ("none", true)] {
         assert_eq!(cluster.set("encryption.key", key), None);

@@ -3,9 +3,9 @@
 use super::Cluster;
 use crate::copies;
 use crate::requests::{ControllerReply, Exchange};
-use vltava_client::identity;
 use vltava_metadata::mirrors;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::feature::NODE;
 use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, TOPIC};
 use vltava_protocol::extensions::tag;
 use vltava_protocol::mirrors::resource_with;
@@ -292,8 +292,10 @@ fn kafka_cannot_join_while_a_topic_is_mirrored_or_diskless() {
         let mut controller = ControllerRegistrationRequest::default();
         for is_vltava in [false, true] {
             if is_vltava {
-                broker.unknown_tags = identity::mark();
-                controller.unknown_tags = identity::mark();
+                broker.features.push(Default::default());
+                controller.features.push(Default::default());
+                broker.features.last_mut().unwrap().name = NODE.to_owned();
+                controller.features[0].name = NODE.to_owned();
             }
             for request in [broker.clone().into_request(), controller.clone().into_request()] {
                 assert_eq!(cluster.decide(request, 4).records.is_empty(), !is_vltava);

@@ -3,7 +3,6 @@
 use super::Cluster;
 use super::mirrors::{ID, ask, start};
 use crate::switches::{check_new_topic, end_redirection};
-use vltava_client::identity;
 use vltava_config::Config;
 use vltava_metadata::{mirrors, support, switches};
 use vltava_protocol::error::ErrorCode;
@@ -26,7 +25,6 @@ pub(super) fn linked() -> Cluster {
     let mut cluster = super::mirrors::linked();
     for id in [1, 2] {
         let mut broker = cluster.register(id, 1, -1);
-        broker.unknown_tags = identity::mark();
         broker.features.clear();
         for (name, range) in support::registered(&Config::combined([])) {
             broker.features.push(Feature {

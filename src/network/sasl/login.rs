@@ -52,13 +52,9 @@ impl Login {
     /// Reads and checks the settings of `mechanism`. Settings with a listener are those of a node, whose own login is
     /// in the same section of a JAAS file as its users.
     pub fn load(mechanism: Mechanism, settings: Lookup<'_>) -> Result<Self, String> {
-        let proof = match settings(mechanism, LISTENER) {
-            // Earlier releases read a node's login from the section of clients.
-            Some(_) => Proof::load(mechanism, settings, Side::Server)
-                .or_else(|error| Proof::load(mechanism, settings, Side::Client).map_err(|_| error)),
-            None => Proof::load(mechanism, settings, Side::Client),
-        };
-        Ok(Self { mechanism, proof: proof? })
+        let side =
+            if settings(mechanism, LISTENER).is_some() { Side::Server } else { Side::Client };
+        Ok(Self { mechanism, proof: Proof::load(mechanism, settings, side)? })
     }
 
     /// The user name of a password login; none for a delegation token.
@@ -74,7 +70,6 @@ impl Login {
         Self { mechanism, proof: Proof::Password { user, password, is_token: false } }
     }
 
-    /// The mechanism.
     pub const fn mechanism(&self) -> Mechanism {
         self.mechanism
     }

@@ -345,7 +345,6 @@ async fn a_node_logs_in_by_the_section_of_its_listener() {
         (format!("{server}{}", section("inner.KafkaServer", "b")), true, "b"),
         (format!("{server}{}", section("outer.KafkaServer", "b")), true, "a"),
         (format!("{server} inner.KafkaServer {{ }};"), true, "a"),
-        (format!("{client}{}", section("KafkaServer", "")), true, "c"),
     ] {
         std::fs::write(&path, [&b"// f\xfcr alle\r\n"[..], text.as_bytes()].concat())
             .expect("there is room");
@@ -359,6 +358,15 @@ async fn a_node_logs_in_by_the_section_of_its_listener() {
         assert_eq!(message, Ok(format!("\0{user}\0x").into_bytes()), "{text}");
         assert!(Server::load(&[Mechanism::Plain], &settings).is_ok(), "{text}");
     }
+
+    // The section of clients is for tools, whose user may have other rights than a node's.
+    std::fs::write(&path, client + &section("KafkaServer", "")).expect("there is room");
+    let settings = |_: Mechanism, key: &str| match key {
+        JAAS_FILE => Some(path.display().to_string()),
+        LISTENER => Some("inner".to_owned()),
+        _ => None,
+    };
+    assert!(Login::load(Mechanism::Plain, &settings).is_err());
 }
 
 /// Damaged variants of a message: truncated, with a flipped bit, and with a part repeated.

@@ -172,7 +172,9 @@ fn a_single_replica_whose_log_has_failed_is_reported_to_tools() {
         node.parts.table.take_offline(|_| true);
         let expected = "the logs of 1 partitions that this node leads are offline: topic-0";
         assert_eq!(unready(&node.parts), [expected]);
-        let described = client.send(&DescribeLogDirsRequest::default(), 4).await.expect("answered");
+        let unknown_tags = vltava_protocol::problems::question();
+        let request = DescribeLogDirsRequest { unknown_tags, ..Default::default() };
+        let described = client.send(&request, 4).await.expect("answered");
         assert_eq!(problems::reported(1, &described.unknown_tags)[0].text, expected);
         node.try_stop().await;
     });

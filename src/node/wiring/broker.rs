@@ -10,7 +10,6 @@ use vltava_broker::assignments_actor::{Assignments, AssignmentsSpec};
 use vltava_broker::in_sync_actor::{InSync, InSyncSpec};
 use vltava_broker::lifecycle::Settings as LifecycleSettings;
 use vltava_broker::lifecycle_actor::{LifecycleActor, LifecycleSpec};
-use vltava_client::identity;
 use vltava_controller::client::ControllerClient;
 use vltava_metadata::support;
 use vltava_protocol::types::{Millis, Uuid};
@@ -132,7 +131,6 @@ fn registration(parts: &NodeParts) -> BrokerRegistrationRequest {
         features: features.collect(),
         rack: parts.config.broker_rack().map(str::to_owned),
         log_dirs: parts.features.broker.directory_ids.clone(),
-        unknown_tags: identity::mark(),
         ..Default::default()
     }
 }

@@ -7,7 +7,6 @@ use super::{MAILBOX, child, seed};
 use crate::connections::controller_client;
 use crate::parts::NodeParts;
 use vltava_broker::registrar_actor::{RegistrarActor, RegistrarSpec};
-use vltava_client::identity;
 use vltava_config::Config;
 use vltava_controller::actor::{Controller, ControllerSpec};
 use vltava_controller::machine::Settings;
@@ -79,8 +78,7 @@ pub(crate) fn registrar(parts: &Arc<NodeParts>, name: &str) -> Child {
             zk_migration_ready: false,
             listeners: listeners.collect(),
             features: features.collect(),
-            // Tagged fields that mark this controller as Vltava's, and not Kafka's.
-            unknown_tags: identity::mark(),
+            ..Default::default()
         },
         controller: controller_client(parts),
         clock: parts.clock.clone(),

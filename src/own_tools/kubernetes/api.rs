@@ -58,7 +58,7 @@ impl Kubernetes {
     }
 
     /// Returns the object of this name, or JSON null if there is none. Returns `None` if the Job has
-    /// no right to it, as under an earlier chart.
+    /// no right to it.
     pub(super) async fn get_if_allowed(
         &self,
         kind: Kind,

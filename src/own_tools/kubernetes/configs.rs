@@ -11,7 +11,6 @@ use vltava_config::{Config, keys, parse_value};
 use vltava_network::http::Url;
 use vltava_network::ldap::Directory;
 use vltava_objects::archive;
-use vltava_protocol::collect::CollectMap;
 use vltava_security::listener::ListenerSecurity;
 
 /// The beginning of a reference, which only a node can resolve.
@@ -73,8 +72,7 @@ fn pool_config(plan: &Plan, pool: &Pool) -> Result<Option<Known>, String> {
     let left_out: Vec<_> = unreadable.map(|(name, _)| name.clone()).collect();
     settings.retain(|name, _| !left_out.contains(name));
 
-    // The plan of an earlier chart does not say which pool has which setting.
-    let is_complete = left_out.is_empty() && (pool.properties.is_some() || plan.pools.len() == 1);
+    let is_complete = left_out.is_empty();
     match Config::from_map(settings).map_err(|error| error.to_string()) {
         Ok(config) if is_complete => {
             check_store(&config)?;
@@ -150,9 +148,8 @@ fn pod_settings(plan: &Plan, pool: &Pool) -> Result<Settings, String> {
     variables.insert("KAFKA_NODE_ID".to_owned(), pool.identity.first_id.to_string());
     variables
         .insert("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS".to_owned(), plan.controllers.clone());
-    let file = pool.properties.clone().unwrap_or_else(|| earlier_file(plan, pool));
     let read = |path: &str| {
-        if path.ends_with("/server.properties") { Some(file.clone().into_bytes()) } else { None }
+        path.ends_with("/server.properties").then(|| pool.properties.clone().into_bytes())
     };
     let mut settings = container::start(Image::Apache, &variables, &read, "")?.settings;
     for text in settings.values_mut() {
@@ -166,26 +163,4 @@ fn pod_settings(plan: &Plan, pool: &Pool) -> Result<Settings, String> {
 /// The `min.insync.replicas` that the chart gives to so many brokers.
 pub(super) fn usual_min_in_sync(brokers: usize) -> usize {
     brokers.clamp(2, 3) - 1
-}
-
-/// The essentials of the file of an earlier chart, whose plan has only the settings of the values.
-fn earlier_file(plan: &Plan, pool: &Pool) -> String {
-    let protocol = &pool.identity.protocol;
-    let brokers = plan.broker_ids().len();
-    let authorizer = if plan.users.is_some() {
-        "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-    } else {
-        ""
-    };
-    format!(
-        "process.roles=broker,controller\nlisteners=CLIENTS://node:9092,NODES://node:9091,CONTROLLER://node:9090\n\
-         listener.security.protocol.map=CLIENTS:{protocol},NODES:{protocol},CONTROLLER:{protocol}\n\
-         controller.listener.names=CONTROLLER\ninter.broker.listener.name=NODES\nauthorizer.class.name={authorizer}\n\
-         sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
-         sasl.mechanism.controller.protocol=PLAIN\nlog.dirs=/var/lib/kafka/data/logs\n\
-         default.replication.factor={}\nmin.insync.replicas={}\n{}",
-        brokers.min(3),
-        usual_min_in_sync(brokers),
-        container::properties(&plan.settings.iter().cloned().collect_map())
-    )
 }

@@ -38,7 +38,7 @@ fn check_storage_classes(plan: &Plan, found: &Found) -> Result<(), Failure> {
         let Some(set) = found.sets.iter().find(|set| name(set) == pool.name) else { continue };
         // The class in the StatefulSet's claim template.
         let class = text(&template(set)["spec"]["storageClassName"]);
-        ensure(pool.class.as_ref().is_none_or(|planned| planned == class), || {
+        ensure(pool.class == class, || {
             format!(
                 "the storage.className of {} cannot change: add a new pool, and then set the replicas of the old one \
                  to 0. {}",

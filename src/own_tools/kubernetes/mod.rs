@@ -29,7 +29,7 @@ mod tests;
 mod topics;
 mod users;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -39,8 +39,8 @@ use api::Kubernetes;
 use plan::{Members, Plan};
 use record::Record;
 use survey::{Found, State};
-use vltava_client::Cluster;
 use vltava_client::admin::quorum;
+use vltava_client::{Cluster, release};
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::nodes::KUBERNETES as TOOL;
 use vltava_tools::{complain, tool};
@@ -77,8 +77,6 @@ struct Job {
     kubernetes: Kubernetes,
     command_config: Option<String>,
     record: RefCell<Record>,
-    /// Whether the Job may store the record.
-    is_recording: Cell<bool>,
 }
 
 impl Job {
@@ -90,26 +88,12 @@ impl Job {
         let command_config = parsed.value("command-config").map(str::to_owned);
         let kubernetes = Kubernetes::for_pod()?;
         let plan = Plan { namespace: kubernetes.namespace.clone(), ..plan };
-        Ok(Self {
-            plan,
-            kubernetes,
-            command_config,
-            record: RefCell::default(),
-            is_recording: Cell::default(),
-        })
+        Ok(Self { plan, kubernetes, command_config, record: RefCell::default() })
     }
 
-    /// Loads the record of earlier Jobs. Under the first chart, which gives a Job no right to it,
-    /// the record is empty and is never stored.
+    /// Loads the record of earlier Jobs.
     async fn read_record(&self) -> Result<(), Failure> {
-        let stored = Record::read(&self.kubernetes, &self.plan).await?;
-        ensure(stored.is_some() || !self.plan.is_current(), || {
-            "the Job may not read the ConfigMap in which earlier Jobs have noted their \
-             changes: check the Role of its service account"
-                .to_owned()
-        })?;
-        self.is_recording.set(stored.is_some());
-        self.record.replace(stored.unwrap_or_default());
+        self.record.replace(Record::read(&self.kubernetes, &self.plan).await?);
         Ok(())
     }
 
@@ -121,7 +105,7 @@ impl Job {
     async fn note(&self, change: impl FnOnce(&mut Record)) -> Result<(), Failure> {
         let mut record = self.record();
         change(&mut record);
-        if self.is_recording.get() && record != self.record() {
+        if record != self.record() {
             record.write(&self.kubernetes, &self.plan).await?;
         }
         self.record.replace(record);
@@ -214,17 +198,18 @@ async fn check_upgrade(job: &Job) -> Result<CheckedUpgrade, Failure> {
     let state = survey::state(job, &found, &leaving).await?;
     let mut running_cluster =
         if matches!(state, State::Running(_)) { Some(job.client(&plan.brokers)?) } else { None };
+    if let Some(cluster) = &mut running_cluster
+        && let Some(id) = release::outdated_brokers(cluster).await.unwrap_or_default().first()
+    {
+        let text = format!(
+            "broker {id} runs a Vltava older than 0.5.0: upgrade to the chart of 0.5.0 first"
+        );
+        return Err(Failure::new(text));
+    }
     topics::check(job, running_cluster.as_mut()).await?;
 
-    // Nodes that have never formed a cluster have nothing to hand over. The Job only has to restart
-    // those that stay, but under an older chart it cannot do that.
+    // Nodes that have never formed a cluster have nothing to hand over.
     let is_unformed = matches!(state, State::Unformed);
-    if !leaving.is_empty() && is_unformed && !plan.is_current() {
-        return Err(Failure::new(format!(
-            "the nodes have not formed a cluster, so none can leave. {}",
-            plan.how_to_begin_again()
-        )));
-    }
     let must_decommission = !leaving.is_empty() && !is_unformed;
     if must_decommission {
         scaling::check_decommission(job, &mut job.client(&plan.brokers)?, &leaving).await?;

@@ -55,7 +55,7 @@ pub(super) async fn check_services(job: &Job) -> Result<(), Failure> {
 pub(super) async fn end_earlier_job(job: &Job) -> Result<(), Failure> {
     let earlier = format!("{}-finish", job.plan.name);
     until(job.timeout(), async || {
-        if job.kubernetes.get_if_allowed(JOBS, &earlier).await?.unwrap_or_default().is_null() {
+        if job.kubernetes.get(JOBS, &earlier).await?.is_none() {
             return Ok(());
         }
         job.kubernetes.delete(JOBS, &earlier, &json!({"propagationPolicy": "Foreground"})).await?;
@@ -68,7 +68,7 @@ pub(super) async fn end_earlier_job(job: &Job) -> Result<(), Failure> {
 pub(super) async fn label_pods(job: &Job, pods: &[Value]) -> Result<(), Failure> {
     let members = job.plan.members();
     let change = json!({"metadata": {"labels": {CLUSTER: job.plan.name}}});
-    for pod in pods.iter().filter(|pod| job.plan.is_current() && members.contains_key(name(pod))) {
+    for pod in pods.iter().filter(|pod| members.contains_key(name(pod))) {
         if pod["metadata"]["labels"][CLUSTER].is_null() {
             job.kubernetes.patch(PODS, name(pod), &change).await?;
         }
@@ -79,11 +79,6 @@ pub(super) async fn label_pods(job: &Job, pods: &[Value]) -> Result<(), Failure>
 /// Deletes the objects that only a failed revision had. Helm overlooks them, because it compares new
 /// values with the last revision that succeeded. Their nodes first hand over their replicas and votes.
 pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
-    // An older chart gives its Jobs fewer rights.
-    if !job.plan.is_current() {
-        return Ok(());
-    }
-
     // Find the StatefulSets and the pods that the plan does not have, and decommission their nodes.
     let members = job.plan.members();
     let mut sets = job.sets().await?;

@@ -77,7 +77,7 @@ pub(super) async fn make(job: &Job) -> Result<(), Failure> {
             let is_own = job.plan.has_release_labels(secret);
             if !is_own || !job.record().retired.contains(name) {
                 // Earlier releases have made it without the annotations.
-                if is_own && secret["metadata"]["annotations"].is_null() && job.plan.is_current() {
+                if is_own && secret["metadata"]["annotations"].is_null() {
                     job.kubernetes.patch(SECRETS, name, &json!({"metadata": metadata})).await?;
                 }
                 continue;

@@ -1,6 +1,4 @@
 //! The state that the chart's values ask for. `config/helm/templates/_plan.tpl` writes it.
-//!
-//! A chart may run with the image of another release. So each field that the first chart lacked has a default.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,21 +44,15 @@ pub(super) struct Plan {
     #[serde(skip)]
     pub(super) namespace: String,
     /// The place of the chart among the dependencies of another; empty if it is installed by itself.
-    #[serde(default)]
     pub(super) chart: String,
     /// The Secrets that the nodes need and others make, each with a key.
-    #[serde(default)]
     pub(super) secrets: Vec<(String, String)>,
     /// The names of all Services, and of the disruption budgets.
-    #[serde(default)]
     pub(super) services: BTreeSet<String>,
-    #[serde(default)]
     pub(super) budgets: BTreeSet<String>,
     /// The Services that have a fixed node port or class.
-    #[serde(default)]
     pub(super) external: BTreeMap<String, External>,
     /// Whether brokers read their external addresses from their Services.
-    #[serde(default)]
     pub(super) reads_services: bool,
 }
 
@@ -81,12 +73,11 @@ pub(super) struct Pool {
     pub(super) size: String,
     pub(super) identity: Identity,
     /// The storage class; empty for the default one.
-    pub(super) class: Option<String>,
+    pub(super) class: String,
     /// The checksum of the pods' template, which they have in an annotation.
-    pub(super) template: Option<String>,
+    pub(super) template: String,
     /// The nodes' file, and their variables. One whose value only a pod knows has a reference to itself.
-    pub(super) properties: Option<String>,
-    #[serde(default)]
+    pub(super) properties: String,
     pub(super) variables: Settings,
 }
 
@@ -149,11 +140,6 @@ impl Plan {
 
     pub(super) fn broker_ids(&self) -> Ids {
         brokers(&self.members())
-    }
-
-    /// Whether the chart is of this release or a later one. The first one gives its Jobs fewer rights.
-    pub(super) fn is_current(&self) -> bool {
-        !self.services.is_empty()
     }
 
     /// Whether a StatefulSet or a pod of the release belongs to this cluster. `labelled` has the label of its pool.

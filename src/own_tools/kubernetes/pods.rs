@@ -152,7 +152,7 @@ pub(super) fn is_stuck(plan: &Plan, existing: &Members, state: &State, pod: &Val
     let pod_name = name(pod);
     let pool =
         plan.pools.iter().find(|pool| pool.members().any(|(planned, _)| planned == pod_name));
-    let Some(template) = pool.and_then(|pool| pool.template.as_ref()) else { return false };
+    let Some(template) = pool.map(|pool| &pool.template) else { return false };
     let Some(member) = existing.get(pod_name) else { return false };
 
     // Each pod has an annotation that identifies the template from which it was made.

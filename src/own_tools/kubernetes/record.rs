@@ -56,16 +56,16 @@ fn name(plan: &Plan) -> String {
 }
 
 impl Record {
-    /// The stored record, or an empty one. None under an earlier chart that gives this Job no right to it.
-    pub(super) async fn read(
-        kubernetes: &Kubernetes,
-        plan: &Plan,
-    ) -> Result<Option<Self>, Failure> {
-        let Some(config_map) = kubernetes.get_if_allowed(CONFIG_MAPS, &name(plan)).await? else {
-            return Ok(None);
-        };
+    /// The stored record, or an empty one.
+    pub(super) async fn read(kubernetes: &Kubernetes, plan: &Plan) -> Result<Self, Failure> {
+        let config_map =
+            kubernetes.get_if_allowed(CONFIG_MAPS, &name(plan)).await?.ok_or_else(|| {
+                Failure::new(
+                    "the Job may not read the ConfigMap in which earlier Jobs have noted their \
+                 changes: check the Role of its service account",
+                )
+            })?;
         Self::parse(&config_map["data"])
-            .map(Some)
             .map_err(|error| Failure::new(format!("ConfigMap {}: {error}", name(plan))))
     }
 

@@ -69,10 +69,13 @@ fn settings(text: &str) -> Settings {
 #[test]
 fn a_wrong_setting_is_named() {
     let check = |text: &str| {
-        configs::check(&Plan {
-            settings: Vec::from_iter(settings(text)),
-            ..plan([pool("node", 0, 3)])
-        })
+        let properties = "process.roles=broker,controller\nlisteners=CLIENTS://node:9092,CONTROLLER://node:9090\n\
+             listener.security.protocol.map=CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT\nlog.dirs=/data\n\
+             controller.listener.names=CONTROLLER\ninter.broker.listener.name=CLIENTS\n"
+            .to_owned()
+            + &text.replace(' ', "\n");
+        let pools = [Pool { properties, ..pool("node", 0, 3) }];
+        configs::check(&Plan { settings: Vec::from_iter(settings(text)), ..plan(pools) })
     };
     assert_eq!([check("num.partitions=3"), check("num.partitions=${env:COUNT}")], [Ok(()), Ok(())]);
     assert!(check("num.partitions=many").is_err_and(|why| why.contains("num.partitions")));

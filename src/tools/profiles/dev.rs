@@ -28,8 +28,8 @@ pub struct Dev {
     pub status: Option<String>,
     pub(crate) registry: Option<String>,
     pub(crate) profile: PathBuf,
-    /// The folder in which it was started. Vltava 0.3.0 does not tell it.
-    folder: Option<PathBuf>,
+    /// The folder in which it was started.
+    folder: PathBuf,
     is_running: bool,
     has_data: bool,
 }
@@ -43,7 +43,7 @@ impl Dev {
             brokers: after(&format!("{BROKERS}="))?.to_owned(),
             status: after(STATUS).map(str::to_owned),
             registry: after(&format!("{}=", registry::URL)).map(str::to_owned),
-            folder: after(FOLDER).map(PathBuf::from),
+            folder: after(FOLDER)?.into(),
             is_running: matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)),
             has_data: after(DATA).is_some_and(|data| Path::new(data).exists()),
             profile,
@@ -52,9 +52,7 @@ impl Dev {
 
     /// Its brokers and its folder, for people.
     pub(super) fn name(&self) -> String {
-        let folder =
-            self.folder.as_ref().map(|folder| format!(", started in {}", folder.display()));
-        format!("{}{}", self.brokers, folder.unwrap_or_default())
+        format!("{}, started in {}", self.brokers, self.folder.display())
     }
 }
 
@@ -70,10 +68,9 @@ pub fn offer(data: &Path, properties: &str, status: Option<&str>) -> Option<()> 
     let folder = profiles_folder()?;
     std::fs::create_dir_all(&folder).ok()?;
 
-    // Clean up the profiles of clusters that have stopped and whose data is deleted. The file of release
-    // 0.3.0, which has no folder, is left alone.
+    // Clean up the profiles of clusters that have stopped and whose data is deleted.
     for dev in read_all() {
-        if !dev.is_running && !dev.has_data && dev.folder.is_some() {
+        if !dev.is_running && !dev.has_data {
             // If this fails, the file does no harm: without its lock it is ignored.
             let _ = std::fs::remove_file(&dev.profile);
         }
@@ -101,18 +98,6 @@ pub fn offer(data: &Path, properties: &str, status: Option<&str>) -> Option<()> 
     std::fs::rename(&path, path.with_extension("properties")).ok()?;
     // Keep the file open, and so locked, for the life of the process.
     std::mem::forget(file);
-    // The tools of release 0.3.0 look for one single file, so offer the profile there too.
-    offer_to_earlier_tools(&folder.with_extension("properties"), &text);
-    Some(())
-}
-
-/// Tools of 0.3.0 read one file, which belongs to the cluster that has started first.
-fn offer_to_earlier_tools(path: &Path, text: &str) -> Option<()> {
-    let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path).ok()?;
-    file.try_lock().ok()?;
-    file.set_len(0).ok()?;
-    file.write_all(text.as_bytes()).ok()?;
-    std::mem::forget(file);
     Some(())
 }
 
@@ -130,9 +115,7 @@ fn read_all() -> Vec<Dev> {
         .flatten()
         .map(|entry| entry.path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "properties"));
-    // A cluster of 0.3.0 has only the file beside the folder.
-    let earlier = Dev::read(folder.with_extension("properties")).filter(|dev| dev.folder.is_none());
-    let mut devs = Vec::from_iter(files.filter_map(Dev::read).chain(earlier));
+    let mut devs = Vec::from_iter(files.filter_map(Dev::read));
     devs.sort_by_key(Dev::name);
     devs
 }
@@ -151,7 +134,7 @@ pub(super) fn in_project() -> Vec<Dev> {
         // A first try in the home directory does not make all that is below it one project.
         let started_here: Vec<_> = devs
             .iter()
-            .filter(|dev| dev.folder.as_deref() == Some(folder))
+            .filter(|dev| dev.folder == folder)
             .filter(|dev| dev.is_running || (dev.has_data && !home.starts_with(folder)))
             .cloned()
             .collect();

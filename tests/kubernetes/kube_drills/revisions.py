@@ -29,7 +29,7 @@ from support.chart_sequences import (
     wander,
 )
 
-RELEASED = "568dc3d6"
+RELEASED = "0c93a624"
 GROUPS = {"statefulsets": "apis/apps", "poddisruptionbudgets": "apis/policy"}
 NODE_PORTS = {"enabled": True, "allowAnonymous": True, "type": "NodePort"}
 EXTERNAL = {"external": [None, NODE_PORTS, NODE_PORTS | {"firstNodePort": 30000}]}
@@ -165,7 +165,7 @@ def released_chart(folder: Path) -> Path:
 
 
 def released(drill: Drill) -> None:
-    """From the first chart to this one, back, and forth. VLTAVA_RELEASED is its program (default: the present one)."""
+    """From the last release to this one, back, and forth. VLTAVA_RELEASED is its program (default: the present one)."""
     repository, tag = IMAGE.split(":")
     run("env", f"VLTAVA={os.environ.get('VLTAVA_RELEASED', VLTAVA)}", KUBE, "vltava", f"{repository}:{RELEASED}")
     drill.kubectl("apply", "--filename=-", given=json.dumps(secret("admin", {"password": "secret"})))

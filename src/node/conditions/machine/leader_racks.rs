@@ -55,7 +55,7 @@ fn check_controller(
     }
 
     Some(Code::LeaderRacks.problem(format!(
-        "the active controller ignores the racks that are chosen for leaders: {controller} runs {}. Upgrade it",
+        "the active controller ignores the racks that are chosen for leaders: {controller} runs {}",
         ability.lacked_by
     )))
 }
@@ -188,7 +188,7 @@ mod tests {
         let mut image = image(None);
         let earlier = ControllerRegistration { id: CONTROLLER, ..Default::default() };
         image.cluster.controllers.insert(CONTROLLER, Arc::new(earlier));
-        assert!(texts(&image, "east", 1)[0].contains("controller 9 runs Apache Kafka, or"));
+        assert!(texts(&image, "east", 1)[0].contains("controller 9 runs Apache Kafka"));
         assert_eq!(texts(&image, "east", 2), [""; 0]);
         assert_eq!(texts(&image, "", 1), [""; 0]);
     }

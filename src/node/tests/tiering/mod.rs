@@ -228,7 +228,9 @@ impl Site {
 
     /// The problems that `vltava status` would show.
     async fn problems(&self) -> String {
-        let answer = self.node().answer(&DescribeLogDirsRequest::default(), 4).await;
+        let unknown_tags = vltava_protocol::problems::question();
+        let request = DescribeLogDirsRequest { unknown_tags, ..Default::default() };
+        let answer = self.node().answer(&request, 4).await;
         let mut all = problems::reported(1, &answer.unknown_tags);
         // Services belong to the process, which all tests share.
         all.retain(|one| one.code != vltava_protocol::problems::Code::Service);

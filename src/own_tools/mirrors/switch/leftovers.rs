@@ -6,15 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::settings;
 use crate::takeover::check::report::{Findings, Level, list_some};
-use vltava_client::admin::settings::{BROKER, Scope, describe, describe_request};
+use vltava_client::admin::settings::{BROKER, Scope, describe};
 use vltava_client::admin::{groups, topics, users};
 use vltava_client::mirrors::{self, questions};
 use vltava_client::offsets::{self, EARLIEST};
-use vltava_client::{ClientError, Cluster};
+use vltava_client::{ClientError, Cluster, release};
 use vltava_config::describe::ConfigSource;
 use vltava_operations::switch::{Order, Sides};
 use vltava_protocol::captures::{TOPIC_DELIMITER, TOPIC_PREFIX, setting};
-use vltava_protocol::extensions::tag;
 use vltava_protocol::mirrors::link::{Link, SCHEMAS};
 use vltava_protocol::mirrors::questions::SchemasQuestion;
 use vltava_protocol::mirrors::switch::Stage;
@@ -257,12 +256,11 @@ impl Comparison<'_> {
     }
 
     async fn judge_releases(&mut self) -> Result<(), ClientError> {
-        let at_source = has_first_switching_release(self.source).await?;
-        let here = has_first_switching_release(self.destination).await?;
-        if at_source || here {
-            let cause = "a change that is made during the switch may be lost, and the settings of the schema \
-                         registry may stay behind";
-            self.name("release", ["brokers of 0.4.0"], cause, "upgrade both clusters first");
+        let mut outdated = release::outdated_brokers(self.source).await?;
+        outdated.extend(release::outdated_brokers(self.destination).await?);
+        if !outdated.is_empty() {
+            let cause = "these brokers run a Vltava older than 0.5.0, so a switch may lose changes";
+            self.findings.obstacle("release", list_some(outdated), cause, release::ADVICE);
         }
         Ok(())
     }
@@ -309,19 +307,4 @@ async fn share_groups(cluster: &mut Cluster) -> Result<BTreeSet<String>, ClientE
 async fn registry(cluster: &mut Cluster) -> Result<State, ClientError> {
     let listing = questions::ask(cluster, &SchemasQuestion).await?.schemas;
     State::from_listing(&listing).map_err(ClientError::Protocol)
-}
-
-/// Whether a broker of the cluster runs 0.4.0, which can switch, but carries less over.
-pub(super) async fn has_first_switching_release(
-    cluster: &mut Cluster,
-) -> Result<bool, ClientError> {
-    for id in cluster.node_ids().await? {
-        let mut request = describe_request(BROKER, [id], Scope::Keys(&["node.id"]));
-        request.unknown_tags.push(tag::RELEASE, &[]);
-        let response = cluster.node(id).await?.ask(&request).await?;
-        if response.unknown_tags.get(tag::RELEASE).is_some_and(|name| name.starts_with(b"0.4.")) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

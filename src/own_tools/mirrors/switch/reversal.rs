@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use super::leftovers::has_first_switching_release;
 use crate::command::Failure;
 use crate::link;
 use crate::takeover::check::report::{Findings, list_some};
@@ -60,12 +59,6 @@ pub(super) async fn judge_reversal(
 
     let refused = match new_link {
         Some(link) => {
-            // Vltava 0.4.0 would refuse a link with this setting.
-            if link.get(TIERED).is_some()
-                && has_first_switching_release(source).await.map_err(link::at_source)?
-            {
-                link.settings.remove(TIERED);
-            }
             accept(link, &refused_by(link, &at_source, &here));
             refused_by(link, &at_source, &here)
         }

@@ -469,12 +469,6 @@ fn the_reason_for_a_start_outlasts_a_restart_and_a_change_of_the_policy() {
     }
 }
 
-#[test]
-fn a_leader_of_an_earlier_release_vouches_only_for_commands() {
-    let sent = [30_i64, 20, 10, 0].map(i64::to_be_bytes).concat();
-    assert_eq!(Removals::decode(&sent).map(|removals| removals.deleted_start), Some(10));
-}
-
 /// A log with the offsets 4 and 5, whose earlier segments were removed by hand.
 fn without_oldest(files: &MemoryFiles) -> Log {
     drop(three_pairs(files));

@@ -35,9 +35,8 @@ pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> Offs
     let undo_tag = if has_ids { None } else { request.unknown_tags.get(tag::UNDO) };
     let restores = undo_tag.is_some();
     // The field describes the restoration. If it cannot be read, the commit could hit another topic
-    // of the same name, so it is refused. An empty field is accepted: tools of release 0.2.0 send
-    // it.
-    if undo_tag.is_some_and(|json| !json.is_empty() && decode::<Restoring>(json).is_err()) {
+    // of the same name, so it is refused.
+    if undo_tag.is_some_and(|json| decode::<Restoring>(json).is_err()) {
         return request.refused(ErrorCode::InvalidRequest);
     }
 
