@@ -4,8 +4,6 @@
 //! `VLTAVA_BENCH_DIR` chooses the disk (the default is the system's temporary directory), and `VLTAVA_BENCH_TAIL_MB`
 //! the size of the recovered tail (64).
 
-#![allow(missing_docs)]
-
 mod scratch;
 
 use std::hint::black_box;

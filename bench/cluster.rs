@@ -2,8 +2,6 @@
 //!
 //! The nodes are processes of the bench profile's binary. `VLTAVA_BENCH_DIR` chooses the disk.
 
-#![allow(missing_docs)]
-
 mod peer;
 mod process;
 mod scratch;

@@ -5,8 +5,6 @@
 //! `GROUP_BENCH_MEMBERS=100,1000` sets their number (two partitions each). `GROUP_BENCH_NODE=host:port,pid` uses a
 //! running node of any kind instead of starting one.
 
-#![allow(missing_docs)]
-
 mod process;
 mod scratch;
 

@@ -1,8 +1,6 @@
 //! Measures changes of the metadata in a cluster of 10,000 topics, and the time to load such a cluster.
 //! Also measures changes of one quota, tenant or ACL, which should not depend on how many exist.
 
-#![allow(missing_docs)]
-
 use criterion::{Criterion, criterion_group, criterion_main};
 use std::hint::black_box;
 

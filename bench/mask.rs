@@ -1,7 +1,5 @@
 //! Measures the masking of records of about 250 bytes, with two hidden fields of ten, in each format.
 
-#![allow(missing_docs)]
-
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};

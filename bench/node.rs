@@ -4,8 +4,6 @@
 //! The node is its own process, started from the bench profile's binary.
 //! `VLTAVA_BENCH_DIR` chooses the disk.
 
-#![allow(missing_docs)]
-
 mod peer;
 mod process;
 mod scratch;

@@ -1,7 +1,5 @@
 //! Measures record batches: the CRC, a leader's checks, the iteration over the records, and building a batch.
 
-#![allow(missing_docs)]
-
 use std::hint::black_box;
 
 use bytes::Bytes;

@@ -36,7 +36,6 @@ const REQUEST_MAX: usize = 2_000;
 /// The actor's configuration and its links to other parts.
 #[derive(Clone)]
 pub struct AssignmentsSpec {
-    /// This node.
     pub node_id: NodeId,
     /// The broker's state and epoch.
     pub state_and_epoch: Arc<watch::Sender<(State, i64)>>,

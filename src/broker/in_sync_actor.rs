@@ -35,7 +35,6 @@ const REQUEST_MAX: usize = 2_000;
 /// The actor's configuration and its links to other parts.
 #[derive(Clone)]
 pub struct InSyncSpec {
-    /// This node.
     pub node_id: NodeId,
     /// The broker's state and epoch.
     pub state_and_epoch: Arc<watch::Sender<(State, i64)>>,
@@ -47,7 +46,6 @@ pub struct InSyncSpec {
     pub controller: ControllerClient,
     /// Counts refused proposals.
     pub metrics: Arc<Metrics>,
-    /// The clock.
     pub clock: Clock,
 }
 

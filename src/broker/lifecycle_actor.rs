@@ -37,7 +37,6 @@ pub type CordonedDirs = Arc<dyn Fn(&Image) -> Option<Vec<Uuid>> + Send + Sync>;
 /// The actor's configuration and its links to other parts.
 #[derive(Clone)]
 pub struct LifecycleSpec {
-    /// This node.
     pub node_id: NodeId,
     /// Intervals and time limits.
     pub settings: Settings,
@@ -67,7 +66,6 @@ pub struct LifecycleSpec {
     pub healer: Arc<HealerReports>,
     /// Finds the ends of the logs that have no leader, for the heartbeats.
     pub surveyor: Surveyor,
-    /// The clock.
     pub clock: Clock,
 }
 

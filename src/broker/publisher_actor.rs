@@ -86,7 +86,6 @@ pub struct PublisherSpec {
     pub snapshot_bytes: i64,
     /// `metadata.log.max.snapshot.interval.ms`.
     pub snapshot_interval_ms: Millis,
-    /// The clock.
     pub clock: Clock,
 }
 

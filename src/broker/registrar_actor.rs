@@ -17,11 +17,9 @@ const UNANSWERED_MAX: u64 = 8;
 /// The actor's configuration and its links to other parts.
 #[derive(Clone)]
 pub struct RegistrarSpec {
-    /// The registration.
     pub registration: ControllerRegistrationRequest,
     /// The active controller.
     pub controller: ControllerClient,
-    /// The clock.
     pub clock: Clock,
 }
 

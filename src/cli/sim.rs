@@ -22,7 +22,6 @@ const SEEDS_FOR_EACH: u64 = 1_000;
 /// The command line of `vltava sim`.
 #[derive(Default)]
 struct Options {
-    /// The first seed.
     first_seed: u64,
     /// The number of seeds.
     count: u64,

@@ -49,11 +49,9 @@ pub enum CoordinatorKind {
 /// A node's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// The node id.
     pub id: NodeId,
     /// The node's host name or IP address.
     pub host: String,
-    /// The node's port.
     pub port: i32,
 }
 

@@ -21,7 +21,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 pub struct Rates {
     /// Its open connections.
     pub connections: u64,
-    /// Its requests.
     pub requests: f64,
     /// The bytes of its requests.
     pub bytes_in: f64,

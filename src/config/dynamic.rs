@@ -577,7 +577,6 @@ pub fn validate_logger(
 /// The kind of resource that settings belong to, as far as their types depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// A topic.
     Topic,
     /// A broker, or all of them.
     Broker,

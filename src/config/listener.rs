@@ -80,7 +80,6 @@ pub struct Listener {
     pub host: String,
     /// The port; 0 lets the system choose one.
     pub port: u16,
-    /// The listener's security protocol.
     pub security_protocol: SecurityProtocol,
 }
 
@@ -95,9 +94,7 @@ impl fmt::Display for Listener {
 pub struct Voter {
     /// The voter's node id.
     pub id: NodeId,
-    /// The voter's host.
     pub host: String,
-    /// The voter's port.
     pub port: u16,
 }
 

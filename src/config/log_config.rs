@@ -28,7 +28,6 @@ pub enum Compression {
     Uncompressed,
     /// gzip at a level; -1 is the codec's own choice.
     Gzip(i32),
-    /// Snappy.
     Snappy,
     /// LZ4 at a level.
     Lz4(i32),

@@ -41,7 +41,6 @@ pub enum PatternPart {
     AnyText,
     /// `_`
     AnyCharacter,
-    /// This character.
     Character(char),
 }
 

@@ -37,7 +37,6 @@ pub struct Roles {
 pub struct Overlay {
     /// For every broker (the broker resource with an empty name).
     pub default: BTreeMap<String, String>,
-    /// For this broker.
     pub broker: BTreeMap<String, String>,
 }
 
@@ -479,7 +478,6 @@ impl Config {
         &self.bootstrap_servers
     }
 
-    /// This node's id.
     pub fn node_id(&self) -> NodeId {
         self.node_id_value()
     }

@@ -175,7 +175,6 @@ fn adapt_literal(name: &str, comparison: Comparison, literal: &mut Literal) -> R
 /// A topic as rules see it.
 #[derive(Clone, Copy)]
 pub struct Topic<'a> {
-    /// The topic's name.
     pub name: &'a str,
     /// The number of its partitions.
     pub partitions: usize,

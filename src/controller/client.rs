@@ -125,7 +125,6 @@ pub struct Origin<'a> {
 /// Sends requests to the active controller, wherever it runs. Cheap to clone.
 #[derive(Clone)]
 pub struct ControllerClient {
-    /// This node's id.
     pub node_id: NodeId,
     /// Tells which node leads the quorum.
     pub quorum: Arc<dyn LeaderView>,

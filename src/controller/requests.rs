@@ -70,7 +70,6 @@ use vltava_protocol::wire::messages::update_features::{
 use vltava_quotas::Mutations;
 use vltava_raft::events::VersionedRecord;
 
-/// The context of a request.
 #[derive(Clone, Debug, Default)]
 pub struct RequestContext {
     /// The version of the request. Some fields have a meaning only from a version on.
@@ -144,7 +143,6 @@ pub trait Exchange: Sized {
 
 macro_rules! exchanges {
     ($($(#[$doc:meta])* $name:ident($request:ty, $reply:ty);)*) => {
-        /// A request to the controller.
         #[derive(Clone, Debug)]
         pub enum ControllerRequest {
             $($(#[$doc])* $name($request),)*

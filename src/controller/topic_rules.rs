@@ -64,7 +64,6 @@ fn views_by_replica_count<'a>(
     counts.into_iter().map(move |replicas| Topic { name, partitions, replicas, settings })
 }
 
-/// Checks a new topic.
 pub fn check_new_topic(config: &Config, topic: Topic<'_>) -> Checked {
     let Some(rules) = rules_for(config, topic.name) else { return Ok(()) };
     refuse_if_broken(topic.name, rules.broken_by(topic))

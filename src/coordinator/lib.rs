@@ -84,9 +84,7 @@ pub struct Decision<M: Machine> {
 /// The producer transaction that a decision's records belong to.
 #[derive(Clone, Copy, Debug)]
 pub struct Transaction {
-    /// The producer's id.
     pub producer_id: i64,
-    /// The producer's epoch.
     pub producer_epoch: i16,
     /// The verification guard that allows these records to begin the transaction.
     pub verification_guard: VerificationGuard,

@@ -40,7 +40,6 @@ use vltava_protocol::wire::messages::txn_offset_commit::{
 /// The client and the version of a JoinGroup request.
 #[derive(Clone, Debug, Default)]
 pub struct RequestContext {
-    /// The version of the request.
     pub version: i16,
     /// The client id. Member ids begin with it.
     pub client_id: String,
@@ -55,7 +54,6 @@ pub struct RequestContext {
 pub enum GroupRequest {
     /// Join a group, or rejoin it.
     Join {
-        /// The request.
         request: JoinGroupRequest,
         /// The client's identity and the request version.
         context: RequestContext,
@@ -66,7 +64,6 @@ pub enum GroupRequest {
     Heartbeat(HeartbeatRequest),
     /// Join a consumer group, stay a member, or leave.
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
-    /// Describe consumer groups.
     DescribeConsumers {
         /// The ids of the groups, which all belong to this shard.
         group_ids: Vec<String>,
@@ -75,7 +72,6 @@ pub enum GroupRequest {
     Share(Box<ShareRequest>),
     /// Join a streams group, stay a member, or leave.
     StreamsHeartbeat(Box<StreamsHeartbeat>),
-    /// Describe streams groups.
     DescribeStreams {
         /// The ids of the groups, which all belong to this shard.
         group_ids: Vec<String>,
@@ -106,16 +102,13 @@ pub enum GroupRequest {
     },
     /// Commit offsets. The topics exist and have names, whatever the version.
     CommitOffsets {
-        /// The request.
         request: OffsetCommitRequest,
         /// The request version. From 9 on, an unknown group gets GROUP_ID_NOT_FOUND.
         version: i16,
     },
     /// Commit offsets in a transaction. The topics and partitions exist.
     CommitInTransaction {
-        /// The request.
         request: TxnOffsetCommitRequest,
-        /// The version of the request.
         version: i16,
         /// The verification guard: proof that the transaction may begin with this write.
         verification_guard: VerificationGuard,
@@ -136,7 +129,6 @@ pub enum GroupRequest {
 /// The state of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSummary {
-    /// The group id.
     pub group_id: Arc<str>,
     /// Kafka's name of the group's state.
     pub state: &'static str,

@@ -141,11 +141,8 @@ pub struct GroupSettings {
     pub batch_bytes_max: usize,
     /// `offsets.topic.compression.codec`.
     pub codec: Codec,
-    /// The settings for consumer groups.
     pub consumer: ConsumerSettings,
-    /// The settings for share groups.
     pub share: ShareSettings,
-    /// The settings for streams groups.
     pub streams: StreamsSettings,
 }
 

@@ -12,7 +12,6 @@ use vltava_protocol::wire::messages::list_groups::ListedGroup;
 use vltava_tools::options::{Exception, Given};
 use vltava_tools::{say, say_line, tool};
 
-/// A type of groups.
 pub(super) struct GroupType {
     /// The name of the type in ListGroups.
     pub(super) name: &'static str,

@@ -22,7 +22,6 @@ const BATCH_WINDOW: usize = 1 << 20;
 pub struct LocatedBatch {
     /// The position of the batch's first byte.
     pub position: u64,
-    /// The batch's header.
     pub header: BatchHeader,
 }
 

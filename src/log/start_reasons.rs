@@ -30,7 +30,6 @@ pub struct StartReasons {
 /// The start of a log that begins anew, with all that is known about the records before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogStart {
-    /// The log start offset.
     pub offset: Offset,
     /// The start for which a reason is known. The records from here to `offset` are missing.
     pub explained: Offset,

@@ -36,7 +36,6 @@ pub(super) const SIZE: usize = 34;
 /// A transaction that was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTxn {
-    /// The producer's id.
     pub producer_id: i64,
     /// The transaction's first offset in this partition.
     pub first_offset: Offset,

@@ -233,7 +233,6 @@ impl Log {
         &self.view
     }
 
-    /// The topic and partition of this log.
     pub const fn topic_partition(&self) -> &TopicPartition {
         &self.topic_partition
     }

@@ -117,7 +117,6 @@ impl UserSource {
 /// One delegation token (KIP-48), without its secret, which follows from the id.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DelegationToken {
-    /// The token's id.
     pub token_id: String,
     /// The principal that the token stands for.
     pub owner: String,

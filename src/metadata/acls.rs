@@ -151,7 +151,6 @@ impl PartialOrd for PrincipalKey {
     }
 }
 
-/// All ACLs.
 #[derive(Clone, Debug, Default)]
 pub struct AclsImage {
     /// All ACLs, by the ids in their records.
@@ -171,7 +170,6 @@ impl PartialEq for AclsImage {
 }
 
 impl AclsImage {
-    /// The ACLs by id.
     pub const fn by_id(&self) -> &OrdMap<Uuid, Arc<Acl>> {
         &self.by_id
     }

@@ -69,9 +69,7 @@ pub struct BrokerRegistration {
     pub epoch: i64,
     /// A random id of this run of the process.
     pub incarnation_id: Uuid,
-    /// The broker's listeners.
     pub listeners: Vec<Endpoint>,
-    /// The features that the broker supports.
     pub supported_features: SupportedFeatures,
     /// `broker.rack`.
     pub rack: Option<String>,
@@ -124,9 +122,7 @@ pub struct ControllerRegistration {
     pub incarnation_id: Uuid,
     /// A field from Kafka's migration off ZooKeeper, kept so that a snapshot repeats the record.
     pub zk_migration_ready: bool,
-    /// The controller's listeners.
     pub listeners: Vec<Endpoint>,
-    /// The features that the controller supports.
     pub supported_features: SupportedFeatures,
 }
 
@@ -140,9 +136,7 @@ impl ControllerRegistration {
 /// Every registered node, by id.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClusterImage {
-    /// The brokers.
     pub brokers: OrdMap<NodeId, Arc<BrokerRegistration>>,
-    /// The controllers.
     pub controllers: OrdMap<NodeId, Arc<ControllerRegistration>>,
 }
 

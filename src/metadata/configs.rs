@@ -43,9 +43,7 @@ impl ResourceType {
 /// A resource with a configuration.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConfigResource {
-    /// The kind of resource.
     pub kind: ResourceType,
-    /// The resource's name.
     pub name: String,
 }
 

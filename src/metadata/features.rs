@@ -36,7 +36,6 @@ pub fn supported() -> impl Iterator<Item = (&'static str, VersionRange)> {
 /// Kafka's definition of a feature other than `metadata.version`.
 #[derive(Debug)]
 pub struct Feature {
-    /// The feature's name.
     pub name: &'static str,
     /// The feature's levels, from 0 up.
     pub levels: &'static [FeatureLevel],
@@ -190,7 +189,6 @@ impl MetadataVersion {
         self.0 >= 13
     }
 
-    /// Whether delegation tokens are in metadata.
     pub const fn is_delegation_token_supported(self) -> bool {
         self.0 >= 14
     }

@@ -90,15 +90,12 @@ pub struct Image {
     pub topics: TopicsImage,
     /// Dynamic configuration.
     pub configs: ConfigsImage,
-    /// Client quotas.
     pub client_quotas: ClientQuotasImage,
     /// The first producer id that is not allocated yet; 0 before any allocation.
     pub next_producer_id: i64,
-    /// ACLs.
     pub acls: AclsImage,
     /// SCRAM credentials.
     pub scram: ScramImage,
-    /// Delegation tokens.
     pub delegation_tokens: DelegationTokensImage,
     /// The topics whose deletion was replayed, as proof that they were deleted.
     pub removals: Removals,

@@ -16,7 +16,6 @@ pub type QuotaEntity = BTreeMap<String, Option<String>>;
 /// The limits of one entity, by key (`producer_byte_rate` …).
 pub type QuotaMap = BTreeMap<String, f64>;
 
-/// All quotas.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ClientQuotasImage {
     entities: OrdMap<QuotaEntity, Arc<QuotaMap>>,

@@ -58,7 +58,6 @@ impl SnapshotId {
         Self { offset: provenance.snapshot_offset(), epoch: provenance.epoch }
     }
 
-    /// The name of the snapshot's file.
     pub fn file_name(self) -> String {
         format!("{:020}-{:010}{SUFFIX}", self.offset, self.epoch)
     }

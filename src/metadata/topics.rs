@@ -208,7 +208,6 @@ impl PartitionRegistration {
 /// One topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicImage {
-    /// The topic's name.
     pub name: Arc<str>,
     /// The topic's id, which is never used again.
     pub id: TopicId,

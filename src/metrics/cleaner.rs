@@ -14,7 +14,6 @@ pub struct Cleaned {
     pub read_bytes: u64,
     /// Bytes of the segments that were replaced.
     pub recopied_bytes: u64,
-    /// Bytes written.
     pub written_bytes: u64,
     /// The used fraction of the cleaner's key-to-offset map, up to 1.
     pub map_utilization: f64,

@@ -70,7 +70,6 @@ pub use transactions::{TransactionMetrics, Waiting};
 pub struct Sample {
     /// Label names and values.
     pub labels: Vec<(&'static str, String)>,
-    /// The value.
     pub value: f64,
 }
 

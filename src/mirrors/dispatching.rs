@@ -90,7 +90,6 @@ async fn watch_files(link: &Link, security: Security) -> Infallible {
     }
 }
 
-/// The source's metadata.
 struct SourceMetadata {
     source: Cluster,
     /// The source's last Metadata response, with its topics and partitions sorted.

@@ -49,7 +49,6 @@ pub struct Object<'a> {
     pub resource: &'a str,
     /// The namespace; none for objects of the whole cluster.
     pub namespace: Option<&'a str>,
-    /// The object's name.
     pub name: &'a str,
 }
 

@@ -29,7 +29,6 @@ use vltava_security::outbound::Outbound;
 pub(super) struct Routes {
     /// The route to other brokers.
     pub(super) brokers: Route,
-    /// The route to controllers.
     pub(super) controllers: Route,
 }
 

@@ -93,7 +93,6 @@ impl Node {
         &self.status
     }
 
-    /// The node's replicas.
     pub fn replicas(&self) -> &PartitionTable {
         &self.parts.table
     }
@@ -143,7 +142,6 @@ impl Node {
         &self.parts.quorum
     }
 
-    /// The id of this incarnation of the node.
     pub fn incarnation_id(&self) -> Uuid {
         self.parts.incarnation_id
     }

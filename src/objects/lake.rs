@@ -8,7 +8,6 @@ use crate::object_store::{Error, RetryPolicy, Store};
 /// A store with its address.
 #[derive(Clone, Debug)]
 pub struct Lake {
-    /// The store.
     pub store: Store,
     /// The address of its root, without a slash at the end.
     pub url: String,

@@ -36,7 +36,6 @@ pub struct Reader {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Topic {
-    /// Its name.
     pub name: String,
     /// The bytes of its replicas on the brokers that have answered; none if these have no replica.
     pub bytes: Option<u64>,

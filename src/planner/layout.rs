@@ -19,7 +19,6 @@ pub struct Broker {
     pub serves: bool,
 }
 
-/// A partition.
 #[derive(Clone, Debug, Default)]
 pub struct Partition {
     /// The replicas. [`Layout::leader_rule`] says which is the preferred leader.
@@ -59,7 +58,6 @@ pub struct LeaderRacks {
 pub struct Layout {
     /// The registered brokers.
     pub brokers: BTreeMap<NodeId, Broker>,
-    /// All partitions.
     pub partitions: BTreeMap<TopicPartition, Partition>,
     /// The brokers that take no new replicas (KIP-1066).
     pub cordoned: BTreeSet<NodeId>,

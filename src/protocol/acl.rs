@@ -31,7 +31,6 @@ pub struct Acl {
     pub principal: String,
     /// The client's address, or `*`.
     pub host: String,
-    /// The operation.
     pub operation: i8,
     /// Whether the operation is denied (2) or allowed (3).
     pub permission_type: i8,

@@ -35,7 +35,6 @@ const DECIMALS_MAX: usize = 2;
 pub enum Unit {
     /// Milliseconds.
     Millis,
-    /// Seconds.
     Seconds,
     /// Bytes, or bytes per second.
     Bytes,

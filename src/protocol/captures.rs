@@ -117,7 +117,6 @@ pub enum Change {
     Create {
         /// See [`Capture::id`].
         id: String,
-        /// All settings.
         settings: Settings,
         /// See [`Capture::takeover`].
         takeover: Option<ConnectorOffset>,
@@ -251,7 +250,6 @@ pub struct Check {
 pub struct Finding {
     /// The table, as `schema.table`.
     pub table: String,
-    /// Its topic.
     pub topic: String,
     /// The name of the Iceberg table, if it is that which differs.
     pub iceberg_table: Option<String>,

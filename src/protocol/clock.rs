@@ -17,7 +17,6 @@ use crate::types::Millis;
 /// The system's time, or a time that a test sets.
 #[derive(Clone, Debug, Default)]
 pub enum Clock {
-    /// The system's clocks.
     #[default]
     System,
     /// A clock that only moves when a test moves it.

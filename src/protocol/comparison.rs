@@ -119,7 +119,6 @@ pub enum Answer {
 /// A difference between replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
-    /// The kind of difference.
     pub kind: Kind,
     /// The first offset that differs.
     pub first: Offset,

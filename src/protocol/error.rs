@@ -21,7 +21,6 @@ macro_rules! error_codes {
         /// An error of the protocol, under Kafka's number.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(i16)]
-        #[allow(missing_docs)]
         pub enum ErrorCode {
             $($name = $code,)*
         }

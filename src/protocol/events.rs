@@ -143,7 +143,6 @@ impl Class {
 }
 
 impl Kind {
-    /// An event of this kind.
     pub fn event(self, text: impl Into<String>) -> Event {
         Event { kind: self, text: text.into(), ..Event::default() }
     }

@@ -53,7 +53,6 @@ impl LogEnd {
 /// value instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Inherited {
-    /// The epoch of the leader.
     pub leader_epoch: LeaderEpoch,
     /// The end of its log when it was elected.
     pub end: LogEnd,

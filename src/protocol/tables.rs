@@ -43,7 +43,6 @@ pub const ORDER_BYTES_MAX: usize = 512 << 10;
 pub struct Entry {
     /// The name of its topic.
     pub topic: String,
-    /// The id of its topic.
     pub topic_id: TopicId,
     /// The address of its files.
     pub folder: String,
@@ -156,7 +155,6 @@ pub struct Status {
     pub topic: String,
     /// `bytes`, `schema`, `last`, `off`, or `deleted` if the topic is gone.
     pub mode: String,
-    /// The entry.
     pub entry: Option<Entry>,
     /// The broker that has to write it.
     pub broker: Option<NodeId>,

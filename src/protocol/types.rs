@@ -156,7 +156,6 @@ impl fmt::Display for TopicPartition {
 /// A partition by the id of its topic, as the metadata names it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicIdPartition {
-    /// The topic's id.
     pub topic_id: TopicId,
     /// The partition's number.
     pub partition: PartitionId,

@@ -26,7 +26,6 @@ pub struct DestructiveChange {
     pub time: Millis,
     /// The principal that has asked for it.
     pub who: String,
-    /// The change.
     pub change: Change,
     /// The id of the act that this one takes back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -69,9 +68,7 @@ pub enum Change {
 /// The properties of a topic that are needed to restore it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
-    /// Its name.
     pub name: String,
-    /// Its id.
     pub id: TopicId,
     /// The number of its partitions.
     pub partitions: usize,
@@ -132,7 +129,6 @@ pub struct Limits {
 pub struct Source {
     /// The name of the topic that had them.
     pub topic: String,
-    /// Its id.
     pub topic_id: TopicId,
     /// The time from which on the topic has lost the records, or `None` if it was deleted.
     pub since: Option<Millis>,
@@ -186,7 +182,6 @@ impl Source {
 pub struct UndoManifest {
     /// The name of the topic.
     pub topic: String,
-    /// The partition.
     pub partition: PartitionId,
     /// The time of the loss.
     pub since: Millis,
@@ -222,7 +217,6 @@ pub enum Cause {
 pub struct Outcome {
     /// The deleted topic.
     pub topic_id: TopicId,
-    /// The producer.
     pub producer_id: i64,
     /// Whether it was committed.
     pub is_committed: bool,
@@ -231,7 +225,6 @@ pub struct Outcome {
 /// The state of the log of a deleted topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Whole {
-    /// The id of the topic.
     pub topic_id: TopicId,
     /// The replica's high watermark.
     pub high_watermark: Offset,
@@ -251,7 +244,6 @@ pub struct Whole {
 /// The offsets that a group has lost at one time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostOffsets {
-    /// The group.
     pub group: String,
     /// The reason.
     pub how: How,
@@ -296,9 +288,7 @@ pub struct Position {
     pub topic: String,
     /// Its id; zero if the commit had none.
     pub topic_id: TopicId,
-    /// The partition.
     pub partition: PartitionId,
-    /// The offset.
     pub offset: Offset,
     /// The leader epoch of the commit.
     pub leader_epoch: LeaderEpoch,
@@ -311,7 +301,6 @@ pub struct Position {
 /// A folder of deleted data on a broker, as the broker reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UndoFolder {
-    /// Its note.
     pub note: UndoManifest,
     /// The present leader epoch of the partition; for a deleted topic that of the last record.
     pub epoch: Option<LeaderEpoch>,
@@ -332,7 +321,6 @@ pub struct UndoFolder {
 pub struct Unnoted {
     /// The name of the topic.
     pub topic: String,
-    /// The partition.
     pub partition: PartitionId,
     /// The notes of acts before this time may be missing.
     pub before: Millis,

@@ -12,7 +12,6 @@ pub const POSITIONS_MAX: usize = 200;
 pub struct Position {
     /// The name of the topic.
     pub topic: String,
-    /// The partition.
     pub partition: PartitionId,
     /// The next offset to read.
     pub offset: Offset,

@@ -32,7 +32,6 @@ pub struct Client {
     pub identity: Identity,
     /// Its open connections.
     pub connections: u64,
-    /// Its requests.
     pub requests: u64,
     /// The bytes of its requests.
     pub bytes_in: u64,
@@ -58,6 +57,5 @@ pub struct Report {
     pub taken_ms: Millis,
     /// The time since which the broker knows every use of every topic.
     pub since: Millis,
-    /// The clients.
     pub clients: Vec<Client>,
 }

@@ -27,7 +27,6 @@ pub(super) struct Quota<'a> {
     pub(super) is_explicit: bool,
 }
 
-/// The quota of an address.
 #[derive(Clone, Debug)]
 pub(super) struct AddressQuota {
     ip: String,

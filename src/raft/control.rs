@@ -28,7 +28,6 @@ use vltava_protocol::wire::stored::raft::{
 pub enum Control {
     /// The level of `kraft.version`.
     KraftVersion(i16),
-    /// The voters.
     Voters(VoterSet),
     /// A record that changes no state of the quorum.
     Other,

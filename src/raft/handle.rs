@@ -247,12 +247,10 @@ pub struct SnapshotQuery {
     pub max_bytes: usize,
 }
 
-/// A part of a snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotPart {
     /// The size of the whole snapshot, in bytes.
     pub size: u64,
-    /// The bytes of this part of the snapshot.
     pub bytes: Bytes,
 }
 

@@ -89,7 +89,6 @@ impl Voter {
     }
 }
 
-/// A set of voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterSet(BTreeMap<NodeId, Voter>);
 

@@ -46,7 +46,6 @@ pub struct Details {
 /// A topic as one reader sees it.
 #[derive(Clone, Copy)]
 pub struct MaskedTopic<'a> {
-    /// The name of the topic.
     pub name: &'a str,
     /// The tags that the reader may not see.
     pub hidden: &'a [String],

@@ -15,7 +15,6 @@ use vltava_schemas::framing::{Frame, SchemaId};
 pub struct TopicSchemas<'a> {
     /// A state that was confirmed after the records were written.
     pub state: &'a State,
-    /// The topic.
     pub topic: &'a str,
     /// Whether the keys are meant.
     pub is_key: bool,
@@ -25,7 +24,6 @@ pub struct TopicSchemas<'a> {
     pub origin: Option<Origin<'a>>,
 }
 
-/// A schema of a topic.
 pub struct TopicSchema {
     /// The schema id, in the context where the schema was found.
     pub id: i32,

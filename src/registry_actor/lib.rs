@@ -108,7 +108,6 @@ impl Registry {
         &self.0
     }
 
-    /// The id of the cluster.
     pub fn cluster_id(&self) -> &str {
         &self.0.cluster_id
     }

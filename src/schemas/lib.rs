@@ -126,7 +126,6 @@ pub enum ErrorKind {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct SchemaError {
-    /// The kind of the error.
     pub kind: ErrorKind,
     /// The reason, for people.
     pub message: String,
@@ -220,7 +219,6 @@ impl Schema {
         Ok(Self(parsed, text.len() + referred))
     }
 
-    /// The schema's format.
     pub fn format(&self) -> Format {
         match &self.0 {
             Parsed::Avro(_) => Format::Avro,

@@ -54,7 +54,6 @@ impl Subject<'_> {
 /// The operation to authorize, and its resource.
 #[derive(Clone, Copy, Debug)]
 pub struct Action<'a> {
-    /// The operation.
     pub operation: Operation,
     /// The kind of resource.
     pub resource_type: ResourceType,

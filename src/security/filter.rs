@@ -18,9 +18,7 @@ pub struct AclFilter {
     pub name: Option<String>,
     /// The kind of pattern, `Any`, or `Match` for all patterns that match the name.
     pub pattern_type: PatternType,
-    /// The principal.
     pub principal: Option<String>,
-    /// The host.
     pub host: Option<String>,
     /// The operation, or `Any`.
     pub operation: Operation,

@@ -16,7 +16,6 @@ pub const HTTP: &str = "HTTP";
 /// One question for the policy.
 #[derive(Clone, Copy, Debug)]
 pub struct Question<'a> {
-    /// The operation.
     pub operation: Operation,
     /// The kind of resource.
     pub resource_type: ResourceType,
@@ -66,7 +65,6 @@ pub struct Sender<'a> {
     pub connection_id: &'a str,
     /// The name and version of the client's software.
     pub software: Option<(&'a str, &'a str)>,
-    /// The client id.
     pub client_id: &'a str,
     /// The header of the request.
     pub header: Header,
@@ -77,7 +75,6 @@ pub struct Sender<'a> {
 pub struct Header {
     /// The version of the header itself.
     pub version: i16,
-    /// The API.
     pub api_key: i16,
     /// The version of the request.
     pub api_version: i16,

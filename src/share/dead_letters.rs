@@ -86,9 +86,7 @@ pub struct Context {
     pub image: Arc<ArcSwap<Image>>,
     /// The node's configuration, dynamic values included.
     pub config: Arc<ArcSwap<Config>>,
-    /// The clock.
     pub clock: Clock,
-    /// Metrics.
     pub metrics: Arc<Metrics>,
     /// Creates a topic with these settings, and waits until this node's metadata has it.
     pub create_topic: Box<dyn Fn(String, Vec<CreatableTopicConfig>) -> Creating + Send + Sync>,

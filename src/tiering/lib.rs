@@ -83,9 +83,7 @@ use vltava_replicas::remote_log::Tier;
 
 /// The parts of the node that tiered storage uses.
 pub struct Dependencies {
-    /// This node's id.
     pub node_id: NodeId,
-    /// The cluster's id.
     pub cluster_id: String,
     /// The store, and the remote log metadata in memory.
     pub tier: Arc<Tier>,

@@ -83,7 +83,6 @@ pub struct MarkerSpec {
     pub sink: MarkerSink,
     /// The source of producer ids.
     pub producer_ids: ProducerIdSource,
-    /// The metrics.
     pub metrics: Arc<Metrics>,
 }
 

@@ -21,7 +21,6 @@ pub enum TransactionRequest {
     /// Give a transactional id to a producer, or let the producer continue after an error. An open transaction is
     /// aborted first.
     Init {
-        /// The transactional id.
         transactional_id: String,
         /// The time limit of the producer's transactions.
         timeout_ms: i32,
@@ -32,11 +31,8 @@ pub enum TransactionRequest {
     },
     /// Add partitions to the transaction, or check whether it contains them.
     AddPartitions {
-        /// The transactional id.
         transactional_id: String,
-        /// The producer id.
         producer_id: i64,
-        /// The producer epoch.
         producer_epoch: i16,
         /// The partitions, without duplicates.
         partitions: Vec<TopicPartition>,
@@ -45,13 +41,9 @@ pub enum TransactionRequest {
         /// The client's transaction version: 2 if the leader adds partitions for it, else 0.
         client_version: i16,
     },
-    /// End the transaction.
     End {
-        /// The transactional id.
         transactional_id: String,
-        /// The producer id.
         producer_id: i64,
-        /// The producer epoch.
         producer_epoch: i16,
         /// Whether to commit or to abort.
         committed: bool,
@@ -62,16 +54,12 @@ pub enum TransactionRequest {
     },
     /// Abort the open transaction now, as if it had timed out. Only `vltava dev --test` asks for that.
     Expire {
-        /// The transactional id.
         transactional_id: String,
         /// A new producer id, in case the epochs are exhausted.
         fresh_id: i64,
     },
     /// Describe one id.
-    Describe {
-        /// The transactional id.
-        transactional_id: String,
-    },
+    Describe { transactional_id: String },
     /// List the ids of this shard that pass the filters.
     List(Arc<Filters>),
     /// The marker sender asks for transactions that need markers. The reply is held back until there are some.
@@ -99,11 +87,8 @@ pub enum TransactionRequest {
 /// A transaction that is ending, with the partitions that need a marker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
-    /// The transactional id.
     pub transactional_id: Arc<str>,
-    /// The producer id.
     pub producer_id: i64,
-    /// The epoch of the markers.
     pub producer_epoch: i16,
     /// Whether the transaction commits or aborts.
     pub committed: bool,
@@ -121,9 +106,7 @@ pub struct Markers {
 /// A transaction with all its markers written.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Written {
-    /// The transactional id.
     pub transactional_id: Arc<str>,
-    /// The producer id.
     pub producer_id: i64,
     /// The epoch of the markers.
     pub producer_epoch: i16,

@@ -85,7 +85,6 @@ pub type Partitions = BTreeMap<Arc<str>, BTreeSet<PartitionId>>;
 /// The state of one transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// The producer's id.
     pub producer_id: i64,
     /// The producer id before the latest change; the same if only the epoch has risen.
     pub previous_producer_id: i64,
@@ -99,7 +98,6 @@ pub struct Transaction {
     pub timeout_ms: i32,
     /// The state of the transaction.
     pub status: Status,
-    /// The partitions of the transaction.
     pub partitions: Partitions,
     /// The start of the transaction; −1 before the first.
     pub started_ms: Millis,

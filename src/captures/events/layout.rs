@@ -116,7 +116,6 @@ impl Layout {
         self.values.iter().any(|output| row[output.index] == Cell::Unchanged)
     }
 
-    /// The columns that are written.
     pub(crate) fn written_columns(&self) -> impl Iterator<Item = &Column> {
         self.values.iter().map(|output| &self.table.columns[output.index])
     }

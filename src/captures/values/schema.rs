@@ -104,7 +104,6 @@ impl Schema {
         }
     }
 
-    /// A field with this schema.
     pub(crate) fn field(self, name: &str) -> Field {
         Field { name: name.to_owned(), schema: self, tags: Vec::new() }
     }

@@ -37,7 +37,6 @@ pub struct Member {
     pub id: String,
     /// The id of a static member.
     pub instance_id: Option<String>,
-    /// The member's client id.
     pub client_id: String,
     /// The address of the member's client.
     pub host: String,
@@ -78,7 +77,6 @@ pub struct Group {
     pub assignor: String,
     /// The group's coordinator, which returned this description.
     pub coordinator: Node,
-    /// The group's members.
     pub members: Vec<Member>,
     /// The epochs of the group and of its target assignment; none for a classic group.
     pub epochs: Option<(i32, i32)>,

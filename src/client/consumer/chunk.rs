@@ -17,7 +17,6 @@ const UNPACKED_BYTES_MAX: usize = 1 << 30;
 /// The part of a fetch response that belongs to one partition.
 #[derive(Clone, Debug)]
 pub struct Chunk {
-    /// The partition.
     pub partition: TopicPartition,
     /// The fetch offset. The broker may send earlier records of the same batch.
     pub position: Offset,

@@ -9,7 +9,6 @@ use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition};
 /// The topics or partitions to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
-    /// A topic.
     Topic(String),
     /// Several topics.
     Topics(Vec<String>),

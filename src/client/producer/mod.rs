@@ -38,11 +38,8 @@ const BYTES_BETWEEN_CHECKS: usize = 64 << 10;
 /// A record to send.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Record<'a> {
-    /// The record's timestamp.
     pub timestamp: Millis,
-    /// The record's key.
     pub key: Option<&'a [u8]>,
-    /// The record's value.
     pub value: Option<&'a [u8]>,
     /// The names and values of the record's headers.
     pub headers: &'a [(&'a [u8], Option<&'a [u8]>)],
@@ -66,7 +63,6 @@ pub enum ProducerError {
     BufferFull(String),
     /// No topic can have this name.
     InvalidTopic {
-        /// The producer's client id.
         client_id: String,
         /// The invalid topic name.
         topic: String,

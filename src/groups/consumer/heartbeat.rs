@@ -36,7 +36,6 @@ const NAMESAKE_REVOCATION_MS: Millis = 10_000;
 /// A ConsumerGroupHeartbeat request with its client context.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerHeartbeat {
-    /// The request.
     pub request: ConsumerGroupHeartbeatRequest,
     /// The client's identity and the request version.
     pub context: RequestContext,

@@ -39,29 +39,21 @@ pub enum ShareRequest {
     /// Join a group, stay a member, or leave.
     Heartbeat(Box<ShareHeartbeat>),
     /// Describe a group.
-    Describe {
-        /// The group id.
-        group_id: String,
-    },
+    Describe { group_id: String },
     /// The share coordinator has answered a request to initialize the state of partitions.
     Initialized {
-        /// The group id.
         group_id: String,
         /// The share coordinator's result for the partitions.
         outcome: Outcome,
     },
     /// Find the group's partitions that have state at the share coordinator.
-    Partitions {
-        /// The group id.
-        group_id: String,
-    },
+    Partitions { group_id: String },
     /// Set the group's start offsets. The caller has checked that the topics exist.
     AlterOffsets(AlterShareGroupOffsetsRequest),
     /// Delete the group's start offsets.
     DeleteOffsets(DeleteShareGroupOffsetsRequest),
     /// The share coordinator was asked to delete the state of topics.
     OffsetsDeleted {
-        /// The group id.
         group_id: String,
         /// The topics whose state was deleted.
         deleted: Vec<TopicId>,
@@ -69,10 +61,7 @@ pub enum ShareRequest {
         kept: Vec<TopicId>,
     },
     /// Find the share coordinator state that must be deleted before the group can be deleted.
-    PrepareDeletion {
-        /// The group id.
-        group_id: String,
-    },
+    PrepareDeletion { group_id: String },
 }
 
 /// The reply to the [`ShareRequest`] of the same name.
@@ -80,7 +69,6 @@ pub enum ShareRequest {
 pub enum ShareReply {
     /// To [`ShareRequest::Heartbeat`].
     Heartbeat {
-        /// The response.
         response: ShareGroupHeartbeatResponse,
         /// The state that the share coordinator must initialize.
         initialize: Option<InitializeShareGroupStateRequest>,

@@ -33,7 +33,6 @@ use vltava_protocol::wire::messages::streams_group_heartbeat::{
 /// A StreamsGroupHeartbeat request with its client context.
 #[derive(Clone, Debug, Default)]
 pub struct StreamsHeartbeat {
-    /// The request.
     pub request: StreamsGroupHeartbeatRequest,
     /// The client's identity and the request version.
     pub context: RequestContext,
@@ -42,7 +41,6 @@ pub struct StreamsHeartbeat {
 /// The answer to a heartbeat.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsAnswer {
-    /// The response.
     pub response: StreamsGroupHeartbeatResponse,
     /// The application's internal topics that do not exist yet. The response also reports them as missing.
     pub missing: Vec<CreatableTopic>,

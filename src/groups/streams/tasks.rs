@@ -9,7 +9,6 @@ use vltava_protocol::types::PartitionId;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct TaskId {
-    /// The id of the task's subtopology.
     pub(crate) subtopology: Arc<str>,
     /// The partition that the task reads in each of its input topics.
     pub(crate) partition: PartitionId,

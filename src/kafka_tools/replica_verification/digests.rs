@@ -90,7 +90,9 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
         "Partitions: {equal} equal, {different} different, {unknown} unknown, {single_replica} with one replica.\n"
     ));
     if different > 0 {
-        say("Nothing was changed. docs/recovery.md says what to do, under \"Replicas differ\".\n");
+        say(
+            "Nothing was changed. docs/recover/partitions.md says what to do, under \"Replicas differ\".\n",
+        );
         return Ok(DIFFERENT);
     }
     Ok(if unknown > 0 { UNKNOWN } else { 0 })

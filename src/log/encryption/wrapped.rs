@@ -15,7 +15,6 @@ pub type Answer = Result<Vec<u8>, Failure>;
 /// A line of the key file that Vault must unwrap, and its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrappedKey {
-    /// The key's name.
     pub name: String,
     /// The wrapped key: `vault:v1:…`.
     pub text: String,

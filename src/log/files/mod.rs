@@ -132,7 +132,6 @@ pub trait Files: Send + Sync + fmt::Debug {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Creates a directory and its parents, unless they exist.

@@ -307,7 +307,7 @@ fn errors_lose_nothing() {
     assert!(tally.errors > 10 && tally.damages > 40, "{tally:?}");
 }
 
-/// The long version: `scripts/crash-test`.
+/// The long version: `scripts/drill crash-test`.
 #[test]
 #[ignore = "takes minutes"]
 fn every_death_of_a_long_script_is_recovered_from() {

@@ -260,7 +260,7 @@ fn write_mixed(manager: &LogManager) -> Vec<(TopicPartition, Log)> {
 }
 
 #[test]
-#[ignore = "scripts/logs-drill runs it, and then Kafka's checks"]
+#[ignore = "scripts/drill logs runs it, and then Kafka's checks"]
 fn a_directory_for_kafka_to_check() {
     let write = PathBuf::from(std::env::var_os("VLTAVA_WRITE").expect("it names a folder"));
     let properties = crate::meta_properties::MetaProperties {

@@ -13,7 +13,6 @@ const STEP_BYTES: usize = 16 << 10;
 /// A batch within the result of a read: its header and location.
 #[derive(Clone, Copy, Debug)]
 pub struct PlacedBatch {
-    /// The batch's header.
     pub header: BatchHeader,
     /// The index of the slice that contains the batch.
     slice: usize,

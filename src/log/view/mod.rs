@@ -99,7 +99,6 @@ pub struct LogOffsets {
     /// The log start offset, unless it is 0. Kafka leaves it out if it is the first segment's offset; but a power loss
     /// may bring deleted segments back.
     pub log_start_offset: Option<Offset>,
-    /// The high watermark.
     pub high_watermark: Offset,
 }
 

@@ -13,7 +13,6 @@ const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;
 const ALLOW: i8 = 3;
 
-/// The topics of a link.
 #[derive(Default)]
 pub(super) struct LinkTopics {
     pub(super) stopped: BTreeSet<String>,

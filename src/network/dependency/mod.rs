@@ -228,7 +228,6 @@ impl Secret {
 pub struct Report {
     /// The service's name.
     pub service: &'static str,
-    /// Its state.
     pub state: State,
     /// The reasons for the state, on one line.
     pub why: String,

@@ -101,7 +101,6 @@ impl fmt::Display for NoResponse {
 pub struct Response {
     /// The status code.
     pub status: u16,
-    /// The response body.
     pub body: Vec<u8>,
     headers: HeaderMap,
 }

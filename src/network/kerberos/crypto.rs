@@ -262,7 +262,6 @@ impl Key {
         self.encryption.hash(&self.derive(usage, Purpose::Checksum), parts)
     }
 
-    /// The length of all checksums of this key.
     pub(super) const fn checksum_length(&self) -> usize {
         self.encryption.checksum_length()
     }

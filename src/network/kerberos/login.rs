@@ -72,7 +72,6 @@ struct Cache {
 
 #[derive(Default)]
 struct Tickets {
-    /// The ticket-granting ticket.
     granting: Option<Credential>,
     /// The tickets for the service, by its hosts.
     services: HashMap<String, Credential>,

@@ -76,7 +76,6 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }

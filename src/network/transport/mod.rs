@@ -253,7 +253,6 @@ pub enum Admission {
 pub enum Listener {
     /// A socket of the system, and how many connections may wait to be accepted. It may refuse all until it is opened.
     Tcp(Arc<std::net::TcpListener>, i32),
-    /// A listener in memory.
     Memory(Arc<memory::Listener>),
 }
 

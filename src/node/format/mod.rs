@@ -47,9 +47,7 @@ impl Failure {
 /// A request to format directories.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The cluster's id.
     pub cluster_id: String,
-    /// This node's id.
     pub node_id: i32,
     /// Every log directory, the metadata log's among them.
     pub directories: BTreeSet<PathBuf>,

@@ -58,7 +58,6 @@ pub use writing::Feed;
 pub struct SegmentKey {
     /// The topic's name.
     pub topic: String,
-    /// The topic's id.
     pub topic_id: TopicId,
     /// The partition's number.
     pub partition: PartitionId,
@@ -91,7 +90,6 @@ impl IndexKind {
         [Self::Offset, Self::Time, Self::Producers, Self::LeaderEpochs, Self::Transactions];
 }
 
-/// A segment to upload.
 #[derive(Clone, Debug)]
 pub struct SegmentUpload {
     /// The name of the remote segment.

@@ -10,7 +10,6 @@ use super::{Archive, Error};
 /// The names in a folder.
 #[derive(Debug, Default)]
 pub struct Names {
-    /// The names of objects.
     pub objects: Vec<String>,
     /// The names of subfolders, without a slash.
     pub folders: Vec<String>,

@@ -22,7 +22,6 @@ const ALL: &str = "*";
 pub struct Client<'a> {
     /// The client instance id that the broker has assigned.
     pub instance: Uuid,
-    /// The client id.
     pub client_id: &'a str,
     /// The name and version of the client's software.
     pub software: (&'a str, &'a str),

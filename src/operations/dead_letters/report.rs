@@ -82,11 +82,8 @@ pub struct Sample {
 pub struct SampleRecord {
     /// The topic that it came from.
     pub topic: String,
-    /// Its key.
     pub key: Option<Bytes>,
-    /// Its value.
     pub value: Option<Bytes>,
-    /// Its headers.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 

@@ -19,7 +19,6 @@ const NAMED_MAX: usize = 3;
 /// The responses from which the cluster's state is judged.
 #[derive(Debug, Default)]
 pub struct ClusterState {
-    /// The id of the cluster.
     pub cluster_id: String,
     /// The metadata quorum; none if no active controller has answered.
     pub quorum: Option<PartitionDataResponse>,

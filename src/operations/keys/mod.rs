@@ -35,7 +35,6 @@ const STEP_BYTES_MAX: usize = 8 << 20;
 /// Which records to count.
 #[derive(Debug, Deserialize)]
 pub struct Question {
-    /// The topic.
     pub topic: String,
     /// One of its partitions, or all.
     pub partition: Option<PartitionId>,

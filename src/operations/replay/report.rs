@@ -13,7 +13,6 @@ pub struct Sample {
     pub partition: PartitionId,
     /// Its offset there.
     pub offset: Offset,
-    /// Its timestamp.
     pub timestamp: Millis,
     /// The beginning of its key, as text.
     pub key: Option<String>,

@@ -25,7 +25,6 @@ pub struct Conditions {
     pub within: Within,
     /// Fields of the value.
     pub fields: Vec<Named>,
-    /// Fields of the key.
     pub key_fields: Vec<Named>,
     /// Headers. Of several with the same name, one is enough.
     pub headers: Vec<Named>,
@@ -84,9 +83,7 @@ pub enum Within {
     /// The key, the value or a header.
     #[default]
     Any,
-    /// The key.
     Key,
-    /// The value.
     Value,
     /// The name or the value of a header.
     Headers,

@@ -19,9 +19,7 @@ pub enum Part {
     Schemas,
     /// The settings of mirrored topics.
     Settings,
-    /// ACLs.
     Acls,
-    /// Quotas.
     Quotas,
     /// New topics.
     Topics,

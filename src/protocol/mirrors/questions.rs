@@ -19,7 +19,6 @@ use crate::json::Private;
 /// Any question to one broker, in the form in which it is sent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[expect(missing_docs, reason = "the type of each question describes it")]
 pub enum Question {
     Side,
     Brokers,

@@ -15,7 +15,6 @@ pub struct Address<'a> {
     pub protocol: &'a str,
     /// The host without brackets. It may be empty.
     pub host: &'a str,
-    /// The port.
     pub port: u16,
 }
 

@@ -9,7 +9,6 @@ pub struct ScramCredential {
     pub salt: Bytes,
     /// The hash of the client's key.
     pub stored_key: Bytes,
-    /// The server's key.
     pub server_key: Bytes,
     /// The number of iterations of the password's hash.
     pub iterations: i32,

@@ -30,7 +30,6 @@ macro_rules! api_keys {
         /// An API, under Kafka's number.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(i16)]
-        #[allow(missing_docs)]
         pub enum ApiKey {
             $($name = $key,)*
         }

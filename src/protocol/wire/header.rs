@@ -13,7 +13,6 @@ use super::message::{Message, message};
 pub struct RequestHeader {
     /// The number of the API.
     pub request_api_key: i16,
-    /// The version of the API.
     pub request_api_version: i16,
     /// The request's id, which its response repeats.
     pub correlation_id: i32,

@@ -1,6 +1,5 @@
 //! Varints, the number format of records, tagged fields and protocol buffers. Signed numbers are in zig-zag form.
 
-/// An error of a varint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum VarintError {
     /// The bytes end within the varint.

@@ -55,7 +55,6 @@ const RESIGNATION_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct QuorumSpec {
     /// This replica: `node.id`, and the id of the metadata log's directory.
     pub me: ReplicaKey,
-    /// The cluster's id.
     pub cluster_id: String,
     /// `controller.quorum.voters`, if set: see [`VoterSet::fixed`].
     pub fixed_voters: Option<VoterSet>,
@@ -103,7 +102,6 @@ impl std::fmt::Debug for QuorumSpec {
     }
 }
 
-/// The quorum's actor.
 #[doc(alias = "KafkaRaftClient")]
 pub struct QuorumActor {
     pub(super) spec: QuorumSpec,

@@ -60,7 +60,6 @@ impl Progress {
 /// The replicas and their progress, for DescribeQuorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Described {
-    /// The voters.
     pub voters: Vec<(ReplicaKey, Progress)>,
     /// The replicas that only fetch.
     pub observers: Vec<(ReplicaKey, Progress)>,
@@ -88,7 +87,6 @@ pub struct Waiting {
 /// The state of a leader in one epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
-    /// The leader's epoch.
     pub epoch: LeaderEpoch,
     /// The offset of the epoch's first record. The high watermark moves only once that record is committed.
     pub epoch_start: Offset,

@@ -46,7 +46,6 @@ use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 pub struct LeaderAndEpoch {
     /// The leader, if known.
     pub leader_id: Option<NodeId>,
-    /// The leader epoch.
     pub epoch: LeaderEpoch,
 }
 

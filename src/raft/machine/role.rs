@@ -147,7 +147,6 @@ pub(crate) struct Candidate {
 pub(crate) struct Follower {
     /// The leader's epoch.
     pub epoch: LeaderEpoch,
-    /// The leader.
     pub leader: KnownLeader,
     /// The candidate that this node voted for in this epoch.
     pub voted: Option<ReplicaKey>,

@@ -36,7 +36,6 @@ pub struct Fetched {
 pub struct Voted {
     /// The leader, as the voter knows it.
     pub leader: LeaderAndEpoch,
-    /// Whether the vote is granted.
     pub granted: bool,
 }
 
@@ -45,7 +44,6 @@ pub struct Voted {
 pub enum ElectionRequest {
     /// A candidate wants a vote.
     Vote {
-        /// The candidate.
         candidate: ReplicaKey,
         /// The epoch that the candidate wants to lead, or for a pre-vote its current epoch.
         epoch: LeaderEpoch,
@@ -58,7 +56,6 @@ pub enum ElectionRequest {
     },
     /// A leader announces its epoch (BeginQuorumEpoch).
     BeginEpoch {
-        /// The leader.
         leader_id: NodeId,
         /// The leader's epoch.
         epoch: LeaderEpoch,
@@ -95,7 +92,6 @@ pub enum VoterChange {
         /// Whether the answer waits for the commit (KIP-1186).
         ack_when_committed: bool,
     },
-    /// Removes a voter.
     Remove(ReplicaKey),
     /// A voter reports its endpoints and versions.
     Update {
@@ -167,7 +163,6 @@ pub enum Event {
     },
     /// The response of a voter that was asked for its vote.
     Voted {
-        /// The voter.
         voter: NodeId,
         /// The epoch of the vote request.
         epoch: LeaderEpoch,
@@ -230,7 +225,6 @@ pub enum Event {
 pub enum FetchTarget {
     /// Any node that may know the leader: voters and configured servers, one after the other.
     Anyone,
-    /// The leader.
     Leader(NodeId),
 }
 
@@ -252,7 +246,6 @@ pub enum Effect {
         /// Whether the voters exist only in the bootstrap snapshot so far.
         bootstrap: bool,
     },
-    /// Append the voters in effect.
     AppendVoters {
         /// The epoch of the record.
         epoch: LeaderEpoch,

@@ -38,7 +38,6 @@ pub enum Need {
     Read,
     /// To register.
     Write,
-    /// To delete.
     Delete,
     /// To change compatibility levels and modes.
     Configure,

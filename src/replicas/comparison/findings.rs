@@ -18,7 +18,6 @@ const PREFIX: &str = ".difference.";
 pub struct Finding {
     /// The partition.
     pub name: TopicPartition,
-    /// The difference.
     pub difference: Difference,
 }
 

@@ -49,7 +49,6 @@ const PAUSED_CHECK_MS: Millis = 1_000;
 
 /// A request for the state machine of a coordinator shard.
 pub struct Ask<M: Machine> {
-    /// The request.
     pub request: M::Request,
     /// Receives the reply.
     pub reply: oneshot::Sender<M::Reply>,
@@ -81,7 +80,6 @@ pub struct ShardSpec<M: Machine> {
     pub clock: Clock,
     /// Decides whether state may expire, and by which time.
     pub deletions: Arc<Deletions>,
-    /// The metrics of all shards.
     pub metrics: Arc<ShardMetrics>,
 }
 

@@ -40,7 +40,6 @@ vltava_runtime::without_reply!(ImageChanged, GivenUp);
 
 /// The shard manager's configuration and dependencies.
 pub struct ManagerSpec<M: Machine> {
-    /// This node.
     pub node_id: NodeId,
     /// The id of this process, which the controller knows.
     pub incarnation_id: Uuid,
@@ -56,7 +55,6 @@ pub struct ManagerSpec<M: Machine> {
     pub image: Arc<ArcSwap<Image>>,
     /// The threads that run the shards.
     pub threads: Arc<[ArbiterHandle]>,
-    /// The clock.
     pub clock: Clock,
 }
 

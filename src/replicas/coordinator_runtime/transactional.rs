@@ -27,7 +27,6 @@ use vltava_protocol::wire::records::{BatchBuilder, ControlType, EndTxnMarker, NO
 /// The end of a producer's transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct End {
-    /// The producer's id.
     pub producer_id: i64,
     /// The epoch of the marker.
     pub producer_epoch: i16,
@@ -72,7 +71,6 @@ impl End {
 
 /// Asks a shard to write a marker.
 pub struct EndTransaction {
-    /// The end of the transaction.
     pub end: End,
     /// Receives the result once the marker is committed.
     pub reply: oneshot::Sender<Result<(), ErrorCode>>,

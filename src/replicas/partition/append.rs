@@ -23,7 +23,6 @@ pub const MIRRORED: &str =
 /// The replicas that must have an append before it is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// The leader.
     Leader,
     /// All replicas in sync, and at least `min.insync.replicas`.
     All,

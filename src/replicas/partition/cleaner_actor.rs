@@ -53,9 +53,7 @@ pub struct CleanerSpec {
     pub logs: Arc<LogManager>,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
-    /// The clock.
     pub clock: Clock,
-    /// The metrics.
     pub metrics: Arc<Metrics>,
     /// The cleaner's state, which outlives its actor.
     pub state: Arc<CleanerState>,

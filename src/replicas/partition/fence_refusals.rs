@@ -13,7 +13,6 @@ pub struct FenceRefusals {
 }
 
 impl FenceRefusals {
-    /// Notes a refusal.
     pub(super) fn note(&mut self, now: Millis) {
         let first = self.current(now).map_or(now, |(first, _)| first);
         self.first_and_last = Some((first, now));

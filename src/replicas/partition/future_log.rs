@@ -42,7 +42,6 @@ const SYNC_EVERY: u64 = 64 << 20;
 /// A replica that moves to another log directory.
 #[derive(Debug)]
 pub struct Move {
-    /// The replica that moves.
     pub replica: Arc<Replica>,
     /// The new log directory.
     pub to: usize,

@@ -42,7 +42,6 @@ const JOINING_STALL_MAX_MS: Millis = 5_000;
 /// One fetch of a follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
-    /// The follower.
     pub follower: NodeId,
     /// The follower's broker epoch; −1 if its request has none.
     pub broker_epoch: i64,
@@ -163,7 +162,6 @@ struct LeaderLogState {
 /// A new in-sync set for the controller.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Proposal {
-    /// The epoch of this leader.
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the proposal changes.
     pub partition_epoch: i32,
@@ -178,9 +176,7 @@ pub struct Proposal {
 /// The partition's state after a proposal, from the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Altered {
-    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition's epoch.
     pub partition_epoch: i32,
     /// The replicas in sync.
     pub isr: Vec<NodeId>,

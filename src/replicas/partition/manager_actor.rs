@@ -79,7 +79,6 @@ vltava_runtime::without_reply!(ImageChanged);
 /// The dependencies of the manager.
 #[derive(Clone)]
 pub struct ManagerSpec {
-    /// This node.
     pub node_id: NodeId,
     /// The id of this process, which the controller knows.
     pub incarnation_id: Uuid,
@@ -91,9 +90,7 @@ pub struct ManagerSpec {
     pub table: Arc<PartitionTable>,
     /// The threads for the partitions' actors.
     pub writers: Writers,
-    /// The clock.
     pub clock: Clock,
-    /// The metrics.
     pub metrics: Arc<Metrics>,
     /// The mover, which resumes the directory moves of an earlier process.
     pub mover: Handle<Mover>,

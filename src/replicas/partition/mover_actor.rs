@@ -56,7 +56,6 @@ pub struct MoverSpec {
     pub logs: Arc<LogManager>,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
-    /// The clock.
     pub clock: Clock,
     /// Asks the controller to store the log directory of a replica.
     pub placed: Port<Announce>,

@@ -211,7 +211,6 @@ impl Replica {
         self.view.waiters().changed();
     }
 
-    /// The replica's status.
     pub fn status(&self) -> Status {
         *self.status.lock()
     }

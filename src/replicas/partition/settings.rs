@@ -22,7 +22,6 @@ use vltava_protocol::wire::records;
 pub struct ReplicaSettings {
     /// The topic's configuration.
     pub config: Arc<LogConfig>,
-    /// The settings for the log.
     pub log: Arc<LogSettings>,
     /// The limits for replication.
     pub replication: Limits,

@@ -63,9 +63,7 @@ pub struct UpkeepSpec {
     pub logs: Arc<LogManager>,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
-    /// The clock.
     pub clock: Clock,
-    /// The metrics.
     pub metrics: Arc<Metrics>,
 }
 

@@ -71,7 +71,6 @@ pub struct RemoteSegment {
     pub size: u32,
     /// Whether no transaction was aborted in it.
     pub txn_index_empty: bool,
-    /// Its state.
     pub state: RemoteSegmentState,
     first_epoch: LeaderEpoch,
     rare: Option<Arc<Rare>>,

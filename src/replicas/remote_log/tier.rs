@@ -28,9 +28,7 @@ pub struct Tier {
     pub diskless: Arc<Diskless>,
     /// The node's configuration, dynamic values included.
     pub config: Arc<ArcSwap<Config>>,
-    /// The clock.
     pub clock: Clock,
-    /// The metrics.
     pub metrics: Arc<Metrics>,
     /// The number of partitions of `__remote_log_metadata`.
     partitions: u32,

@@ -99,7 +99,6 @@ pub(super) struct FetcherSpec {
     pub target: Arc<watch::Sender<Target>>,
     /// The fetcher's traffic, for the manager.
     pub tally: Arc<Tally>,
-    /// The manager.
     pub manager: Recipient<Checked>,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
@@ -111,11 +110,9 @@ pub(super) struct FetcherSpec {
     pub broker_epoch: Arc<dyn Fn() -> i64 + Send + Sync>,
     /// How to reach the leader.
     pub route: Route,
-    /// The clock.
     pub clock: Clock,
     /// The budget of all throttled replicas.
     pub quota: Arc<ReplicationQuota>,
-    /// The metrics.
     pub metrics: Arc<Metrics>,
 }
 

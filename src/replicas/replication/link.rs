@@ -87,7 +87,6 @@ pub(super) struct Link {
     asked_at: Option<Millis>,
     /// The later requests of a stream, with their times. The timeout of each begins when it is the oldest.
     later_requests: VecDeque<(Operation, Millis)>,
-    /// Whether the leader can stream.
     leader_can_stream: bool,
     pace: Pace,
     /// Failures since the last answer.

@@ -50,7 +50,6 @@ vltava_runtime::without_reply!(ImageChanged, GivenUp);
 /// The dependencies of the manager.
 #[derive(Clone)]
 pub struct ManagerSpec {
-    /// This node.
     pub node_id: NodeId,
     /// The node's replicas.
     pub table: Arc<PartitionTable>,
@@ -66,9 +65,7 @@ pub struct ManagerSpec {
     pub route: Route,
     /// The threads that run the fetchers.
     pub threads: Arc<ServingThreads>,
-    /// The clock.
     pub clock: Clock,
-    /// The metrics.
     pub metrics: Arc<Metrics>,
 }
 

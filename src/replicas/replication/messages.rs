@@ -29,7 +29,6 @@ pub(crate) const EARLIEST: i64 = -2;
 /// The identity and the limits of a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Follower {
-    /// This node.
     pub node_id: NodeId,
     /// `replica.fetch.wait.max.ms`.
     pub max_wait_ms: i32,

@@ -75,7 +75,6 @@ impl Default for Position {
 pub(super) struct LeaderOffsets {
     /// The leader's log start offset.
     pub start: Offset,
-    /// The leader's high watermark.
     pub high_watermark: Offset,
     /// The offset from which on the leader has all tombstones and markers. Kafka does not tell, and our leaders do only
     /// if the follower lags.
@@ -103,7 +102,6 @@ impl LeaderOffsets {
 /// The end of an epoch in the leader's log: the logs differ after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EpochEnd {
-    /// The epoch.
     pub epoch: LeaderEpoch,
     /// The offset after its last record.
     pub end: Offset,
@@ -199,7 +197,6 @@ pub(super) struct Job {
     pub id: TopicIdPartition,
     /// The leader epoch that the task is for. In any other, it must not change the log.
     pub leader_epoch: LeaderEpoch,
-    /// The task.
     pub task: Task,
     /// The partition's errors since its last success.
     pub errors: u32,

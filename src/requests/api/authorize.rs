@@ -304,7 +304,6 @@ pub struct AuditLine<'a> {
     pub subject: Subject<'a>,
     /// The listener at which it has arrived.
     pub listener: &'a str,
-    /// Its client id.
     pub client_id: &'a str,
     /// The name of its API.
     pub request: &'a str,

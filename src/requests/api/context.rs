@@ -377,7 +377,6 @@ pub trait MirrorService: Any + Send + Sync {
 
 /// The node's shared state and services, as request handlers access them.
 pub struct Context {
-    /// This node's id.
     pub node_id: NodeId,
     /// The cluster's id; empty while the node waits to format its disk.
     pub cluster_id: String,
@@ -410,11 +409,9 @@ pub struct Context {
     pub long: Arc<LongRequests>,
     /// The latest responses with all topics.
     pub shared_metadata: super::SharedMetadata,
-    /// Fetch sessions.
     pub fetch_sessions: FetchSessions,
     /// The reads from remote storage.
     pub readers: Arc<Readers>,
-    /// Share sessions.
     pub share_sessions: ShareSessions,
     /// The metadata quorum.
     pub quorum: Quorum,

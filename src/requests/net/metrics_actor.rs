@@ -67,7 +67,6 @@ pub struct MetricsSpec {
     pub checks: Checks,
     /// The host names that browsers may use, besides IP addresses.
     pub host_names: Vec<String>,
-    /// The clock.
     pub clock: Clock,
 }
 

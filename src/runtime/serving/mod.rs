@@ -133,7 +133,6 @@ pub struct Seat {
 }
 
 impl Seat {
-    /// The thread of the seat.
     pub fn thread(&self) -> ArbiterHandle {
         self.threads.threads[self.index].handle.clone()
     }

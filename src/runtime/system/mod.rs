@@ -62,7 +62,6 @@ pub struct Usage {
     pub resident_bytes: Option<f64>,
     /// CPU time, in the program and in the kernel.
     pub cpu_seconds: Option<f64>,
-    /// Threads.
     pub threads: Option<f64>,
     /// When the process was started, in seconds since 1970.
     pub start_seconds: Option<f64>,
@@ -70,7 +69,6 @@ pub struct Usage {
     pub read_bytes: Option<f64>,
     /// Bytes written to disks.
     pub written_bytes: Option<f64>,
-    /// Open files.
     pub open_files: Option<f64>,
 }
 

@@ -156,7 +156,6 @@ pub enum Cell<'a> {
 }
 
 impl Cell<'_> {
-    /// A text.
     pub fn text(text: impl ToString) -> Self {
         Self::Bytes(text.to_string().into_bytes().into())
     }

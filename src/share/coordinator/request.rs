@@ -11,9 +11,7 @@ use vltava_protocol::wire::messages::{
 /// A request to a shard.
 #[derive(Clone, Debug)]
 pub struct ShareRequest {
-    /// The share partition.
     pub partition: SharePartition,
-    /// The operation.
     pub operation: Operation,
 }
 

@@ -12,11 +12,9 @@ use vltava_protocol::wire::codec::UnknownTags;
 /// A partition of a topic as one share group reads it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SharePartition {
-    /// The topic.
     pub topic_id: TopicId,
     /// The number of the partition.
     pub partition: PartitionId,
-    /// The group.
     pub group_id: Arc<str>,
 }
 

@@ -89,7 +89,6 @@ pub struct Dependencies {
     pub config: Arc<ArcSwap<Config>>,
     /// Keeps the state of share partitions.
     pub persister: Persister,
-    /// The clock.
     pub clock: Clock,
     /// Writes dead letters. Without it, undeliverable records are archived silently.
     pub letters: Option<Box<WriteLetters>>,

@@ -115,7 +115,6 @@ pub struct Counts {
 }
 
 impl SharePartition {
-    /// The share group.
     pub fn group(&self) -> &str {
         &self.group
     }

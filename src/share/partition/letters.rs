@@ -21,9 +21,7 @@ const UNMASKABLE: RecordHeader<'static> =
 /// The key, the value and the headers of a record that goes to the dead-letter queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Original {
-    /// The key.
     pub key: Option<Bytes>,
-    /// The value.
     pub value: Option<Bytes>,
     /// The record's own headers.
     pub headers: CopiedHeaders,

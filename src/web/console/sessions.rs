@@ -217,7 +217,6 @@ impl Sessions {
         (cookie? == session.cookie).then_some(session)
     }
 
-    /// Whether a session has this cookie.
     pub(super) fn has_cookie(&self, cookie: &str) -> bool {
         self.open.borrow().values().any(|session| session.cookie == cookie)
     }

@@ -80,7 +80,6 @@ pub(super) enum Embedded {
     Binary,
     /// JSON as it is.
     Json,
-    /// A text.
     Text,
     /// The JSON encoding of a schema.
     Schema(Format),

@@ -40,7 +40,6 @@ pub enum Call {
     Sync,
     /// Syncing a directory.
     SyncDir,
-    /// Renaming.
     Rename,
     /// Removing a file or directory.
     Remove,

@@ -1,6 +1,5 @@
 //! The errors of decoding and encoding. Values and their texts only.
 
-/// An error of decoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes end within a value, or a length exceeds the remaining bytes.
@@ -35,7 +34,6 @@ pub enum DecodeError {
     Trailing(usize),
 }
 
-/// An error of encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// The field has a value other than its default, and the version has no such field.

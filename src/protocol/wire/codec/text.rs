@@ -21,7 +21,6 @@ use super::writer::Writer;
 pub struct Text(Bytes);
 
 impl Text {
-    /// The string.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).expect("a Text is always valid UTF-8")
     }

@@ -40,7 +40,6 @@ pub trait Wire: Sized {
         if reader.i8()? < 0 { Ok(None) } else { Self::read(reader, version).map(Some) }
     }
 
-    /// Writes null.
     fn write_null(writer: &mut Writer) {
         writer.i8(-1);
     }

@@ -78,7 +78,6 @@ impl Codec {
 /// A codec with its compression level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Compression {
-    /// The codec.
     pub codec: Codec,
     /// `compression.{gzip,lz4,zstd}.level` (KIP-390); none is the codec's default. A level for lz4 has no effect.
     pub level: Option<i32>,

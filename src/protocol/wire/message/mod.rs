@@ -176,7 +176,6 @@ macro_rules! message {
     )*) => {$(
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq)]
-        #[allow(missing_docs)]
         pub struct $name {
             $(pub $field: $type,)*
             $(pub $tag_field: $tag_type,)*
@@ -347,7 +346,7 @@ macro_rules! record_types {
     ($(#[$doc:meta])* $name:ident { $($variant:ident($type:ident) = $key:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq)]
-        #[allow(missing_docs, clippy::large_enum_variant)]
+        #[allow(clippy::large_enum_variant)]
         pub enum $name {
             $($variant($type),)*
         }

@@ -23,7 +23,6 @@ impl<'a> Batch<'a> {
         Ok(bytes.get(..header.size_in_bytes()).map(|bytes| Self { header, bytes }))
     }
 
-    /// The header.
     pub const fn header(&self) -> &BatchHeader {
         &self.header
     }

@@ -70,7 +70,6 @@ impl BatchBuilder {
         builder
     }
 
-    /// The offset of the batch.
     pub fn base_offset(mut self, offset: Offset) -> Self {
         self.header.base_offset = offset;
         self

@@ -73,7 +73,6 @@ pub struct BatchHeader {
     pub max_timestamp: Millis,
     /// The idempotent producer; −1 is none.
     pub producer_id: i64,
-    /// The producer's epoch.
     pub producer_epoch: i16,
     /// The sequence of the first record; −1 is none.
     pub base_sequence: i32,

@@ -11,7 +11,6 @@ use crate::types::Millis;
 pub struct RecordError {
     /// The record's index in the batch, from 0.
     pub batch_index: i32,
-    /// The error message for the record.
     pub message: String,
 }
 

@@ -10,7 +10,6 @@ use crate::wire::varint::{VarintError, read_varint, read_varlong};
 /// One record.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// The record's offset.
     pub offset: Offset,
     /// The record's timestamp, set by the producer or by the leader.
     pub timestamp: Millis,
@@ -18,11 +17,9 @@ pub struct Record<'a> {
     pub sequence: i32,
     /// The record's attributes. Kafka defines none.
     pub attributes: i8,
-    /// The record's key.
     pub key: Option<&'a [u8]>,
     /// The record's value; none is a tombstone.
     pub value: Option<&'a [u8]>,
-    /// The record's headers.
     pub headers: Headers<'a>,
     /// The record's size in the decompressed batch, including the length field.
     pub size_in_bytes: usize,
@@ -31,9 +28,7 @@ pub struct Record<'a> {
 /// A record without its key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartialRecord {
-    /// The record's offset.
     pub offset: Offset,
-    /// The record's timestamp.
     pub timestamp: Millis,
     /// The length of the record's key; −1 for a null key.
     pub key_size: i32,
@@ -53,7 +48,6 @@ pub struct Headers<'a> {
 pub struct RecordHeader<'a> {
     /// The key, which should be UTF-8.
     pub key: &'a [u8],
-    /// The header's value.
     pub value: Option<&'a [u8]>,
 }
 

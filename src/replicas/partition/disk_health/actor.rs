@@ -32,7 +32,6 @@ pub struct DiskWatchSpec {
     pub table: Arc<PartitionTable>,
     /// Tells the controller of a replica that cannot serve, or can again.
     pub placed: Port<Placed>,
-    /// The clock.
     pub clock: Clock,
 }
 

@@ -307,7 +307,6 @@ struct Shard {
 pub struct SessionCounts {
     /// The open sessions.
     pub sessions: usize,
-    /// The partitions of all sessions.
     pub partitions: usize,
     /// Sessions that have given way to others so far.
     pub evictions: u64,

@@ -126,7 +126,6 @@ struct Session {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SessionCounts {
     pub sessions: usize,
-    /// The partitions of all sessions.
     pub partitions: usize,
     /// Sessions that have ended with their connection so far.
     pub evictions: u64,

@@ -1,6 +1,5 @@
 //! The declarations of all tools, by subject. Each text says in our own words what our code does.
 
-#![expect(missing_docs, reason = "each declaration holds the help of its tool")]
 
 #[rustfmt::skip]
 pub mod captures;
