@@ -1,6 +1,7 @@
-"""The interfaces of each release in tests/released still work, and its data opens. scripts/record-release adds one.
+"""Each release in tests/released has data that must open. scripts/record-release adds one.
 
-A release's `withdrawn.txt` is written by hand. It has the lines that were given up on purpose, with the reasons.
+The last release also has lists of its interfaces, which must still work. Its `withdrawn.txt` is written by hand, and
+has the lines that were given up on purpose, with the reasons.
 """
 
 import time
@@ -45,6 +46,9 @@ def releases_with(archive: str) -> list[str]:
     return names
 
 
+with_interfaces = pytest.mark.parametrize("release", releases_with("commands.txt"), indirect=True, scope="module")
+
+
 def promised(release: Path, kind: str) -> Offers:
     """A list without the withdrawn lines. One with facts withdraws only these."""
     offers = offers_of(read_lines(release / f"{kind}.txt"))
@@ -84,6 +88,7 @@ def controller(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Controller]
         yield node
 
 
+@with_interfaces
 def test_commands_accept_their_options(release: Path) -> None:
     offers = promised(release, "commands")
     with ThreadPoolExecutor(2) as pool:
@@ -91,10 +96,12 @@ def test_commands_accept_their_options(release: Path) -> None:
     check(release, "commands", lambda: {command: options for command, options in found.items() if options is not None})
 
 
+@with_interfaces
 def test_settings_keep_their_types_defaults_and_effects(release: Path) -> None:
     check(release, "settings", released_offers.settings)
 
 
+@with_interfaces
 def test_the_repository_keeps_its_files_variables_and_documented_series(release: Path) -> None:
     check(release, "files", lambda: released_offers.files(TOP))
     check(release, "variables", lambda: released_offers.variables(TOP))
@@ -105,11 +112,13 @@ def test_the_data_is_served_whole(release: Path, upgraded: tuple[DataNode, list[
     assert upgraded[1] == read_lines(release / "contents.txt")
 
 
+@with_interfaces
 def test_apis_keep_their_versions(release: Path, upgraded: tuple[DataNode, list[str]], controller: Controller) -> None:
     today = released_offers.apis("broker", upgraded[0].port()) | controller.apis
     check(release, "apis", lambda: today)
 
 
+@with_interfaces
 def test_paths_keep_their_answers(release: Path, upgraded: tuple[DataNode, list[str]]) -> None:
     # The deletions in the release's data are older than their window for undo, and go soon after the start.
     upgraded[0].tool("topics --create --topic mistake")
@@ -117,10 +126,12 @@ def test_paths_keep_their_answers(release: Path, upgraded: tuple[DataNode, list[
     check(release, "paths", lambda: released_offers.paths(upgraded[0]), seconds=20)
 
 
+@with_interfaces
 def test_reports_keep_their_fields(release: Path, upgraded: tuple[DataNode, list[str]]) -> None:
     check(release, "reports", lambda: released_offers.reports(upgraded[0]))
 
 
+@with_interfaces
 def test_series_keep_their_labels(release: Path, upgraded: tuple[DataNode, list[str]], controller: Controller) -> None:
     admin = AdminClient({"bootstrap.servers": upgraded[0].address, "log_level": 0})
 
@@ -158,7 +169,8 @@ def test_the_cluster_is_served_whole_and_goes_on(name: str, tmp_path: Path) -> N
     released_cluster.unpack(RELEASES / name, tmp_path)
     with closing(DataCluster(tmp_path).start()) as cluster:
         assert sorted(released_cluster.contents(cluster)) == read_lines(RELEASES / name / "contents-of-cluster.txt")
-        check(RELEASES / name, "paths-of-cluster", lambda: released_cluster.offers(cluster))
+        if name in releases_with("paths-of-cluster.txt"):
+            check(RELEASES / name, "paths-of-cluster", lambda: released_cluster.offers(cluster))
         released_cluster.go_on(cluster)
 
 

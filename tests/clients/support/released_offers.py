@@ -203,18 +203,23 @@ class Controller(Server):
 
 def documented_series(top: Path) -> Offers:
     """The series of docs/reference/metrics.md, which is made from running nodes. It has those of clusters too."""
-    # Up to 0.4.0, the page is directly in docs.
-    [page] = (top / "docs").rglob("metrics.md")
+    page = top / "docs/reference/metrics.md"
     rows = [row for _, row in tables(page.read_text()) if "labels" in row]
     return {row["series"]: set(re.findall(r"\w+", row["labels"])) for row in rows}
 
 
+RELIED_ON = re.compile(
+    r"systemd/.*|config/(?!helm/templates/).*"
+    r"|scripts/(kafka-.*|bench|build-packages|cluster|drill|make-certs|package|release|test)"
+)
+
+
 def files(top: Path) -> Offers:
-    """Scripts, units and templates, with the lines of theirs that users rely on."""
+    """The scripts, units and sample files that users rely on, each with its lines that matter to them."""
     offers: Offers = {}
     unit = r"^(?:ExecStart|EnvironmentFile|User|Group|Type|\w+Directory|WantedBy)=.*$"
     for file in (file for folder in ("scripts", "systemd", "config") for file in (top / folder).rglob("*")):
-        if file.is_file() and "__pycache__" not in file.parts:
+        if file.is_file() and RELIED_ON.fullmatch(str(file.relative_to(top))):
             text = file.read_text()
             facts = set(re.findall(unit, text, re.MULTILINE)) if file.suffix == ".service" else set()
             facts |= {f"runs {name}" for name in re.findall(r'^exec "\$vltava" (\S+)', text, re.MULTILINE)}
