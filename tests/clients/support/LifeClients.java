@@ -147,15 +147,18 @@ public final class LifeClients {
         }
     }
 
-    private static void poll(String topic, Function<Duration, ConsumerRecords<byte[], byte[]>> consumer) {
+    /** Sleeps between polls, because the new consumers spin within a poll while their coordinator does not answer. */
+    private static void poll(String topic, Function<Duration, ConsumerRecords<byte[], byte[]>> consumer)
+            throws InterruptedException {
         while (true) {
-            for (var record : consumer.apply(Duration.ofSeconds(1))) {
+            for (var record : consumer.apply(Duration.ZERO)) {
                 say("delivered", topic, new String(record.value(), 6, record.value()[5] / 2, StandardCharsets.UTF_8));
             }
+            Thread.sleep(200);
         }
     }
 
-    private static void read(String topic, String protocol) {
+    private static void read(String topic, String protocol) throws InterruptedException {
         var bytes = new ByteArrayDeserializer();
         if (protocol.equals("share")) {
             try (var consumer = new KafkaShareConsumer<>(settings("group.id", topic), bytes, bytes)) {

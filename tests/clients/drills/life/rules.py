@@ -60,7 +60,8 @@ class Allowed(Enum):
     TABLE_KEEPS = "secure/copies.md", "Rows outlive records on purpose."
     TABLE_MISSES = "lake/tables.md", "Retention or `delete-records` has deleted records before the writer read them."
     UNCERTAIN_LETTER = "develop/queues.md", "Another run is sending the record, or was interrupted while it did so."
-    STRAYS = "recovery.md", "The broker does not delete that log, but keeps it as a stray"
+    STRAYS = "recover/partitions.md", "The broker does not delete that log, but keeps it as a stray"
+    STAYS_SHORT = "recover/partitions.md", "It keeps its incomplete log, because it may have to lead."
     UNRECORDED_OBJECTS = "run/diskless.md", "A crash leaves a few such objects."
 
 

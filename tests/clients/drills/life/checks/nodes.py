@@ -32,11 +32,20 @@ def is_open_segment(descriptor: Path) -> bool:
         return False
 
 
+def is_in_pool(thread: Path) -> bool:
+    """The pool for work that waits for a disk swells in bursts, and has a limit of its own."""
+    try:
+        return (thread / "comm").read_text().startswith("tokio-")
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+
+
 def used_by(node: Member) -> dict[str, int]:
     process = Path(f"/proc/{node.process.pid}")
     status = dict(re.findall(r"^(\w+):\s+(\d+)", (process / "status").read_text(), re.MULTILINE))
     descriptors = sum(not is_open_segment(it) for it in (process / "fd").iterdir())
-    return {"MB": int(status["RssAnon"]) >> 10, "threads": int(status["Threads"]), "descriptors": descriptors}
+    threads = sum(not is_in_pool(it) for it in (process / "task").iterdir())
+    return {"MB": int(status["RssAnon"]) >> 10, "threads": threads, "descriptors": descriptors}
 
 
 def check_resources(world: World) -> None:

@@ -139,10 +139,12 @@ def lose_unsynced(world: World, dice: Random) -> None:
         checkpoints = node.data.glob("*/recovery-point-offset-checkpoint")
         lines = [line.split() for file in checkpoints for line in file.read_text().splitlines()[2:]]
         synced = {f"{topic}-{index}": int(offset) for topic, index, offset in lines}
+        # A log with `flush.messages=1` is synced beyond its checkpoint, and the journal knows how far.
+        journal = b"".join(file.read_bytes() for file in node.data.glob("*/journal/*"))
         for topic in world.plan.topics:
             for log in sorted(node.data.glob(f"*/{topic.name}-[0-9]")):
                 last = max(log.glob("*.log"), default=None)
-                if last and int(last.stem) >= synced.get(log.name, 0):
+                if last and log.name.encode() not in journal and int(last.stem) >= synced.get(log.name, 0):
                     size = dice.randint(0, last.stat().st_size)
                     world.journal.write("cuts", f"{last} to {size} bytes")
                     with last.open("r+b") as file:
@@ -157,7 +159,10 @@ def remove_segments(world: World, dice: Random) -> None:
     names = [topic.name for topic in world.plan.topics if not topic.kinds & {"compacted", *IN_THE_STORE}]
     with ExitStack() as disk:
         with taken_down(world, node, signal.SIGTERM):
-            for log in sorted(log for name in names for log in node.data.glob(f"*/{name}-[0-9]")):
+            # `Allowed.STAYS_SHORT`
+            partitions = [it for it in patiently(world.main.view.partitions) if len(set(it.in_sync) - {node.id}) > 1]
+            spared = [f"{it.topic}-{it.id}" for it in partitions if it.topic in names]
+            for log in sorted(log for name in spared for log in node.data.glob(f"*/{name}")):
                 files = segments(node, log.name)
                 world.journal.write("removes", f"{len(files) // 2} of {len(files)} segments from {log}")
                 for file in [file for it in files[: len(files) // 2] for file in log.glob(f"{it.stem}.*")]:
