@@ -147,14 +147,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} could not replay its journal completely"
-          description: "Partitions with one replica may have lost acknowledged records. See 'A journal is kept' in docs/recovery.md."
+          description: "Partitions with one replica may have lost acknowledged records. See 'A journal is kept' in docs/recover/partitions.md."
 
       - alert: VltavaReplicasDiffer
         expr: vltava_replica_differences > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has found partitions whose replicas have different records"
-          description: "Consumers get other records after a change of leader. vltava cluster status names the offsets and the brokers. See 'Replicas differ' in docs/recovery.md."
+          description: "Consumers get other records after a change of leader. vltava cluster status names the offsets and the brokers. See 'Replicas differ' in docs/recover/partitions.md."
 
       - alert: VltavaMaskedReadersWait
         expr: vltava_masked_reader_waiting_offset

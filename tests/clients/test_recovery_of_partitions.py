@@ -1,4 +1,4 @@
-"""While one disk has a record, it is served or set aside; with the recipes of docs/recovery.md for partitions."""
+"""While one disk has a record, it is served or set aside; with the recipes of docs/recover/partitions.md."""
 
 import json
 import os

@@ -18,7 +18,7 @@ from typing import Any, Self
 
 from support.node import Server, binary, free_ports, until
 
-PAGE = Path(__file__).parents[3] / "docs/recovery.md"
+PAGES = [Path(__file__).parents[3] / "docs" / page for page in ("recovery.md", "recover/partitions.md")]
 PATHS = {
     "/etc/vltava/": "",
     "/opt/kafka/config/": "",
@@ -41,7 +41,8 @@ POOLS = {"n": "node", "c": "controller", "b": "broker"}
 
 def recipes() -> dict[str, list[str]]:
     """The blocks of commands under each heading that has some."""
-    sections = (part.partition("\n") for part in re.split(r"^#+ ", PAGE.read_text(), flags=re.MULTILINE))
+    pages = "".join(page.read_text() for page in PAGES)
+    sections = (part.partition("\n") for part in re.split(r"^#+ ", pages, flags=re.MULTILINE))
     found = {title: re.findall(r"```sh\n(.*?) *```", text, re.DOTALL) for title, _, text in sections}
     return {title: [textwrap.dedent(block) for block in blocks] for title, blocks in found.items() if blocks}
 
