@@ -57,7 +57,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        group: [lives, clients, kafka, storage, clusters, kubernetes, access, links, lake, measures, platforms]
+        group: [lives, upgrades, clients, kafka, storage, clusters, kubernetes, access, links, lake, measures, platforms]
     container:
       # The tests need Debian 12, and root for namespaces, mounts and firewalls.
       image: rust:1.95.0-bookworm
@@ -66,6 +66,9 @@ jobs:
         - /tmp
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The upgrades build the last release.
+          fetch-depth: 0
       - run: git config --global --add safe.directory "$PWD"
       - uses: mamba-org/setup-micromamba@v2
         with:

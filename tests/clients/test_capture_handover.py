@@ -1,6 +1,6 @@
 """The steps of `--take-over` and `--hand-back`, with a stand-in for Kafka Connect.
 
-A first capture plays the connector. `scripts/ecosystem-drill handover` uses the real Debezium.
+A first capture plays the connector. `scripts/drill ecosystem handover` uses the real Debezium.
 """
 
 import json

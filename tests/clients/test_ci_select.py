@@ -52,8 +52,8 @@ def clone(tmp_path: Path) -> Path:
 @pytest.mark.parametrize(
     ("path", "expected"),
     [
-        (HANDLER, ["kafka"]),
-        ("src/transactions/state.rs", ["combinations", "kafka", "switch", "takeover"]),
+        (HANDLER, ["kafka", "life"]),
+        ("src/transactions/state.rs", ["combinations", "kafka", "life", "switch", "takeover"]),
         ("docs/recover/undo.md", []),
         ("docs/run/production.md", ["debian"]),
         ("config/helm/values.yaml", ["chart"]),
@@ -74,8 +74,8 @@ def test_all_commits_since_origin_count(clone: Path) -> None:
     for path in ("systemd/vltava.service", HANDLER):
         write(clone, path)
         commit(clone)
-    assert select(clone) == ["debian", "kafka"]
-    assert select(clone, "--since", "HEAD~1") == ["kafka"]
+    assert select(clone) == ["debian", "kafka", "life"]
+    assert select(clone, "--since", "HEAD~1") == ["kafka", "life"]
     assert select(clone, "--all") == ALL
 
 
@@ -94,9 +94,9 @@ def test_a_file_that_has_moved_counts_at_its_old_place_too(clone: Path) -> None:
 
 def test_some_lines_need_a_step_in_any_file(clone: Path) -> None:
     write(clone, HANDLER, 'fn handle() { is_planted("mistake"); }\n')
-    assert select(clone) == ["kafka", "self-checks"]
+    assert select(clone) == ["kafka", "life", "self-checks"]
     write(clone, HANDLER, "#[cfg(debug_assertions)]\nfn handle() {}\n")
-    assert select(clone) == ["kafka", "optimised"]
+    assert select(clone) == ["kafka", "life", "optimised"]
 
 
 def test_each_step_is_run_and_described() -> None:

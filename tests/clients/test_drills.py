@@ -1,4 +1,4 @@
-"""The table of scripts/drill, the links to that script, and the modules of the drills agree. No drill is run."""
+"""The table of scripts/drill, the modules of the drills, and scripts/test-long agree. No drill is run."""
 
 import re
 import subprocess
@@ -9,24 +9,26 @@ SCRIPTS = TOP / "scripts"
 DRILL = SCRIPTS / "drill"
 MODULES = TOP / "tests/clients/drills"
 # The commands of an entry that hands over to a script with a body of its own.
-OWN_SCRIPT = 'exec "$folder/$script" "$@"'
+OWN_SCRIPT = re.compile(r'exec "\$folder/([\w-]+)" "\$@"')
 
 
 def entries() -> dict[str, str]:
-    """The commands of each entry of the table, by the name of the drill's file."""
-    table = DRILL.read_text().partition("\ncase $script in\n")[2]
+    """The commands of each entry of the table, by the drill's name."""
+    table = DRILL.read_text().partition("\ncase $name in\n")[2]
     found = re.findall(r"^([\w-]+)\)\s+(.*?)\s+;;\n(?! )", table, re.MULTILINE | re.DOTALL)
     assert len(found) > 30, "the test does not see the table"
     assert len(found) == len(dict(found)), "a name has two entries"
     return dict(found)
 
 
-def test_each_link_has_an_entry_and_each_entry_a_link_or_a_script() -> None:
-    own = {name for name, commands in entries().items() if commands == OWN_SCRIPT}
-    links = {file.name for file in SCRIPTS.iterdir() if file.is_symlink() and file.resolve() == DRILL.resolve()}
-    assert links == entries().keys() - own
-    assert [name for name in own if not (SCRIPTS / name).is_file()] == []
-    assert {file.name for file in SCRIPTS.glob("*-drill")} <= entries().keys()
+def own_scripts() -> dict[str, str]:
+    """The drill's name for each script that an entry hands over to."""
+    return {found[1]: name for name, commands in entries().items() if (found := OWN_SCRIPT.fullmatch(commands))}
+
+
+def test_each_script_of_a_drill_exists_and_has_an_entry() -> None:
+    assert [name for name in own_scripts() if not (SCRIPTS / name).is_file()] == []
+    assert {file.name for file in SCRIPTS.glob("*-drill")} <= own_scripts().keys()
 
 
 def test_the_table_runs_exactly_the_modules_that_are_programs() -> None:
@@ -42,8 +44,7 @@ def test_the_table_runs_exactly_the_modules_that_are_programs() -> None:
 def test_without_arguments_it_describes_each_drill() -> None:
     listing = subprocess.run([DRILL], check=True, capture_output=True, text=True).stdout
     described = re.findall(r"^(\S+)\n    \S", listing, re.MULTILINE)
-    assert described == [name.removesuffix("-drill").removeprefix("test-") for name in entries()]
-    assert len(described) == len(set(described)), "two drills have the same short name"
+    assert described == list(entries())
 
 
 def long_parts() -> list[list[str]]:
@@ -52,9 +53,10 @@ def long_parts() -> list[list[str]]:
 
 
 def test_the_long_command_runs_each_drill() -> None:
-    run = {word.removeprefix("scripts/") for part in long_parts() for word in part if word.startswith("scripts/")}
+    scripts = re.findall(r"scripts/(?:drill )?(\S+)", " ".join(word for part in long_parts() for word in part))
+    run = {own_scripts().get(script, script) for script in scripts}
     # That one needs the files of a release, and is a later step of making one.
-    assert entries().keys() - run == {"release-drill"}
+    assert entries().keys() - run == {"release"}
 
 
 def test_the_weekly_workflow_runs_each_group_of_the_long_command() -> None:

@@ -1,4 +1,4 @@
-"""Kafka Streams and Kafka Connect on one node. scripts/ecosystem-drill has three, and more frameworks."""
+"""Kafka Streams and Kafka Connect on one node. scripts/drill ecosystem has three, and more frameworks."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The history of a cluster: what it tells, to whom, and what it survives. scripts/night-drill plays a longer story."""
+"""The history of a cluster: what it tells, to whom, and what it survives. scripts/drill night plays a longer story."""
 
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""The short form of scripts/healer-drill."""
+"""The short form of scripts/drill healer."""
 
 from pathlib import Path
 

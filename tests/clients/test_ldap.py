@@ -1,4 +1,4 @@
-"""Passwords and groups from OpenLDAP. scripts/ldap-drill has the long outage."""
+"""Passwords and groups from OpenLDAP. scripts/drill ldap has the long outage."""
 
 import base64
 import socket

@@ -1,4 +1,4 @@
-"""Region mirrors with real clients: the short form of scripts/mirror-drill, a link that logs in, and a pause."""
+"""Region mirrors with real clients: the short form of scripts/drill mirror, a link that logs in, and a pause."""
 
 import socket
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""`vltava takeover`: the short form of scripts/takeover-drill with nodes of Apache Kafka, and its check of a node."""
+"""`vltava takeover`: the short form of scripts/drill takeover with nodes of Apache Kafka, and its check of a node."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""Secrets of settings and wrapped master keys from Vault. `scripts/vault-drill` runs this with the real program."""
+"""Secrets of settings and wrapped master keys from Vault. `scripts/drill vault` runs this with the real program."""
 
 import os
 import subprocess

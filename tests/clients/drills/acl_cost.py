@@ -1,4 +1,4 @@
-"""The cost of many ACLs and groups for a producer and a reader. See scripts/acl-cost."""
+"""The cost of many ACLs and groups for a producer and a reader. See scripts/drill acl-cost."""
 
 import argparse
 import statistics

@@ -1,4 +1,4 @@
-"""The healer with real processes: see scripts/healer-drill."""
+"""The healer with real processes: see scripts/drill healer."""
 
 import argparse
 import json

@@ -1,6 +1,6 @@
 """One user sends the largest and worst requests to every route of a node with 512 MiB. Another measures its latency.
 
-See scripts/http-drill.
+See scripts/drill http.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""Users lose their rights in a directory, and the directory is away. See scripts/ldap-drill."""
+"""Users lose their rights in a directory, and the directory is away. See scripts/drill ldap."""
 
 import argparse
 import tempfile

@@ -1,4 +1,4 @@
-"""Six brokers have a wrong password for the directory and a dead secret id for Vault. See scripts/lockout-drill."""
+"""Six brokers have a wrong password for the directory and a dead secret id for Vault. See scripts/drill lockout."""
 
 import argparse
 import os

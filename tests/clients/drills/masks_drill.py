@@ -1,4 +1,4 @@
-"""Masked fields with Apache Kafka's consumers and broker, and their cost. See scripts/masks-drill."""
+"""Masked fields with Apache Kafka's consumers and broker, and their cost. See scripts/drill masks."""
 
 import argparse
 import os

@@ -1,4 +1,4 @@
-"""The CPU and the lag of a mirror and of MirrorMaker 2, for the same bytes. See scripts/mirror-drill."""
+"""The CPU and the lag of a mirror and of MirrorMaker 2, for the same bytes. See scripts/drill mirror."""
 
 import time
 from dataclasses import dataclass, field

@@ -27,7 +27,7 @@ MODES = {
 
 
 def options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser("scripts/mirror-drill", description=__doc__)
+    parser = argparse.ArgumentParser("scripts/drill mirror", description=__doc__)
     modes = parser.add_subparsers(dest="mode", required=True)
     for name, text in MODES.items():
         mode = modes.add_parser(name, help=text, description=text)

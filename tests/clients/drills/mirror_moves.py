@@ -1,4 +1,4 @@
-"""Clients move to the destination of a mirror: as planned, or after the source has died. See scripts/mirror-drill."""
+"""Clients move to the destination of a mirror: as planned, or after the source has died. See scripts/drill mirror."""
 
 import shutil
 import time

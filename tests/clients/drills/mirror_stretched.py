@@ -1,4 +1,4 @@
-"""One cluster over two sites loses a site. See scripts/mirror-drill."""
+"""One cluster over two sites loses a site. See scripts/drill mirror."""
 
 import re
 import time

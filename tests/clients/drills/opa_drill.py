@@ -1,4 +1,4 @@
-"""Open Policy Agent is away, or decides for Apache Kafka too. See scripts/opa-drill."""
+"""Open Policy Agent is away, or decides for Apache Kafka too. See scripts/drill opa."""
 
 import argparse
 import difflib

@@ -1,6 +1,6 @@
 """Measures how exactly quotas hold: four clients produce and consume at 1, 10 and 100 MB/s on a node of their own.
 
-usage: scripts/quotas [RATE_MB...]      VLTAVA names the binary, SECONDS the length of each measurement (30)
+usage: scripts/drill quotas [RATE_MB...]      VLTAVA names the binary, SECONDS the length of each measurement (30)
 
 Prints the bytes a second beside the quota, and fails if they differ by more than 5 %. The bytes come from the node's
 Prometheus endpoint, from two seconds after the start of the clients.

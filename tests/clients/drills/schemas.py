@@ -1,7 +1,7 @@
 """Measures the schema registry, or runs an acceptance suite against it, on brokers of its own.
 
-usage: scripts/schemas measure [SCHEMAS [RECORDS]]      10000 schemas, and 5000000 records in each round of producing
-       scripts/schemas accept CHECKOUT SUITE            the suite of github.com/axonops/axonops-schema-registry
+usage: scripts/drill schemas measure [SCHEMAS [RECORDS]]   10000 schemas, and 5000000 records in each round
+       scripts/drill schemas accept CHECKOUT SUITE         the suite of github.com/axonops/axonops-schema-registry
 
 VLTAVA names the program (target/release/vltava).
 

@@ -1,6 +1,6 @@
 """Measures how long a scrape of a node with many partitions takes, and how long the node computes for it.
 
-usage: scripts/scrapes [PARTITIONS]     VLTAVA names the binary; PARTITIONS is 10000 without an argument
+usage: scripts/drill scrapes [PARTITIONS]     VLTAVA names the binary; PARTITIONS is 10000 without an argument
 
 Scrapes a node of its own twenty times, first with partitions that nobody has written to, then with records in all of
 them. Prints the median and the longest time, the CPU time of the node, and the size.

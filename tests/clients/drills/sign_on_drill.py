@@ -1,4 +1,4 @@
-"""A browser logs in to the console at a real Keycloak. See scripts/sign-on-drill."""
+"""A browser logs in to the console at a real Keycloak. See scripts/drill sign-on."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Tables of last values, erasures, and the readers of each kind of table. See scripts/tables-drill."""
+"""Tables of last values, erasures, and the readers of each kind of table. See scripts/drill tables."""
 
 import importlib
 import json

@@ -1,4 +1,4 @@
-"""Iceberg tables with MinIO and many faults, beside Spark, and their speed. See scripts/tables-drill."""
+"""Iceberg tables with MinIO and many faults, beside Spark, and their speed. See scripts/drill tables."""
 
 import argparse
 import io

@@ -243,7 +243,7 @@ class Drill:
 
 
 def options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser("scripts/takeover-drill", description=__doc__)
+    parser = argparse.ArgumentParser("scripts/drill takeover", description=__doc__)
     parser.add_argument("--release", default=apache_kafka.RELEASE, help="the release of Apache Kafka")
     parser.add_argument("--login", default="none", choices=PROTOCOLS, help="all but none come with TLS and ACLs")
     parser.add_argument("--split", action="store_true", help="three controllers beside three brokers")

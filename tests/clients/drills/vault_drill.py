@@ -1,6 +1,6 @@
 """Three nodes with wrapped master keys and the real Vault, while librdkafka and Java write and read.
 
-`scripts/vault-drill` runs it. All topics are encrypted, those of the coordinators too.
+`scripts/drill vault` runs it. All topics are encrypted, those of the coordinators too.
 """
 
 import argparse

@@ -1,1 +1,1 @@
-"""The drill of scripts/captures-drill. `steps` has its course, and the other modules have what takes part in it."""
+"""The drill of scripts/drill captures. `steps` has its course, and the other modules have what takes part in it."""

@@ -13,7 +13,7 @@ from support.postgres import Postgres
 
 MEASURES = {"latency": measures.latency, "checks": measures.checks}
 
-parser = argparse.ArgumentParser("scripts/captures-drill", description=__doc__)
+parser = argparse.ArgumentParser("scripts/drill captures", description=__doc__)
 parser.add_argument("--measure", choices=MEASURES, help="instead of the drill, measure this on one node")
 parser.add_argument("--rows", type=int, default=5_000_000, help="the rows of the large transaction (5000000)")
 parser.add_argument("--postgres", type=Path, metavar="DIR", help="the folder of initdb (default: PATH, or Debian's)")

@@ -1,4 +1,4 @@
-"""The drills of scripts/platform-drill, and the secured cluster that two of them share."""
+"""The drills of scripts/drill platform, and the secured cluster that two of them share."""
 
 import io
 import json

@@ -26,7 +26,7 @@ PLANTED = [f"planted-{what}" for what in ("customer", "name", "header", "trace",
 
 def build_network(stage: Stage) -> list[str]:
     """Returns the beginning of a command that runs in the cloud."""
-    assert all(name == "lo" for _, name in socket.if_nameindex()), "run scripts/platform-drill"
+    assert all(name == "lo" for _, name in socket.if_nameindex()), "run scripts/drill platform"
     holder = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec sleep infinity"], stdout=subprocess.PIPE)
     stage.stack.callback(holder.kill)
     assert holder.stdout and holder.stdout.readline()
