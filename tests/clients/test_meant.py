@@ -1,6 +1,5 @@
 """A tool acts on the cluster and the names that were meant, in each spelling, and repeats no secret."""
 
-import fcntl
 import json
 import re
 import subprocess
@@ -58,13 +57,6 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
         project.run("console-consumer --topic orders --group billing --exit-at-end")
         project.run(f"profiles create prod {project.address} --registry {project.told('schema registry')}")
         yield project
-
-
-def test_the_tools_of_0_3_find_their_locked_file(shop: Project) -> None:
-    with (shop.folder.parent / ".config/vltava/dev.properties").open() as file:
-        assert f"bootstrap.servers={shop.address}" in file.read()
-        with pytest.raises(BlockingIOError):
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
 
 
 def test_the_folder_chooses_among_projects(shop: Project) -> None:

@@ -221,7 +221,7 @@ def test_a_use_outlives_the_broker_that_has_seen_it(site: Site, tmp_path: Path) 
     plan = {"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": [2]}]}
     (tmp_path / "plan").write_text(json.dumps(plan))
     site.run(f"reassign-partitions --execute --reassignment-json-file {tmp_path / 'plan'}")
-    until("it has moved", lambda: "Replicas: 2\t" in site.run("topics --describe --topic moved"))
+    until("it has moved", lambda: "\tReplicas: 2\t" in site.run("topics --describe --topic moved"))
 
     site.servers[3].stop()
     try:
