@@ -231,6 +231,16 @@ impl<E: Entries> Table<'_, E> {
         Ok(files.collect())
     }
 
+    /// Returns all data files of the present snapshot.
+    pub(crate) async fn all_live_files(&self) -> Result<Vec<LiveDataFile>> {
+        let manifests = self.manifests().await?;
+        let mut files = Vec::new();
+        for manifest in manifests.iter().filter(|manifest| manifest.content == DATA) {
+            files.extend(self.live_files(manifest, &manifests).await?);
+        }
+        Ok(files)
+    }
+
     /// For each row of a file, whether it is deleted.
     pub(crate) async fn deleted(&self, live: &LiveDataFile) -> Result<Vec<bool>> {
         let mut deleted = vec![false; u32::try_from(live.file.record_count)? as usize];

@@ -9,7 +9,6 @@ use tokio::time::sleep;
 use crate::actor::compute;
 use crate::catalog::Catalog;
 use crate::columns::leaf::Leaf;
-use crate::iceberg::manifest::DATA;
 use crate::last::PARTITION_COLUMN;
 use crate::mark::Kind;
 use crate::stored::{Group, Stored};
@@ -92,6 +91,15 @@ impl LastValues {
         Ok((0..).zip(ends).all(|(partition, end)| offset_in(partition) >= *end))
     }
 
+    /// Whether a field whose type has changed still has values outside the column of its name.
+    pub async fn has_split_column(&self) -> Result<bool, String> {
+        let looking = async {
+            let Some(table) = self.open().await? else { return Ok(false) };
+            table.has_split_column().await
+        };
+        looking.await.map_err(|failure| failure.to_string())
+    }
+
     /// Calls `visit` with each row that has a key, and with the value of its header `header_name`.
     /// Returns the table's name, or `None` if it does not exist yet.
     ///
@@ -110,18 +118,14 @@ impl LastValues {
         visit: &mut dyn FnMut(LiveRow<'_>) -> Result<()>,
     ) -> Result<Option<String>> {
         let Some(table) = self.open().await? else { return Ok(None) };
-        let manifests = table.manifests().await?;
-
-        for manifest in manifests.iter().filter(|manifest| manifest.content == DATA) {
-            for live in table.live_files(manifest, &manifests).await? {
-                let deleted = table.deleted(&live).await?;
-                let mut stored = Stored::open(&table.folder, &live.file).await?;
-                while let Some(group) = stored.next().await? {
-                    let rows = group.rows.clone();
-                    let columns = compute(move || COLUMNS.map(|path| column(&group, path))).await?;
-                    visit_rows(columns, &deleted[rows], header_name, visit)?;
-                    yield_now().await;
-                }
+        for live in table.all_live_files().await? {
+            let deleted = table.deleted(&live).await?;
+            let mut stored = Stored::open(&table.folder, &live.file).await?;
+            while let Some(group) = stored.next().await? {
+                let rows = group.rows.clone();
+                let columns = compute(move || COLUMNS.map(|path| column(&group, path))).await?;
+                visit_rows(columns, &deleted[rows], header_name, visit)?;
+                yield_now().await;
             }
         }
         Ok(Some(table.name))

@@ -8,7 +8,7 @@ use crate::Result;
 use crate::catalog::Entries;
 use crate::columns::splits::{self, COLUMNS_CHANGED_AT};
 use crate::commit::Moment;
-use crate::iceberg::manifest::DATA;
+use crate::iceberg::schema::Field;
 use crate::last::LiveDataFile;
 use crate::rows::last_value::LEFT_OUT;
 use crate::rows::{WRITTEN, key_form};
@@ -84,26 +84,24 @@ impl<E: Entries> Table<'_, E> {
         }
         // Release 0.5.0 has split columns without the property.
         let changed_at: Millis = properties.get(COLUMNS_CHANGED_AT)?.parse().ok()?;
-        let is_misnamed = splits::restore_names(&mut self.layout.clone());
-        is_misnamed.then_some(Outdated { written_before: 0, sent_until: changed_at - 1 })
+        splits::is_misnamed(&self.layout)
+            .then_some(Outdated { written_before: 0, sent_until: changed_at - 1 })
     }
 
     /// Commits what follows if the outdated rows are gone. The table must have read all partitions.
     pub(crate) async fn follow_outdated_rows(&mut self, moment: Moment) -> Result<()> {
         let Some(outdated) = self.outdated() else { return Ok(()) };
-        let manifests = self.manifests().await?;
-        for manifest in manifests.iter().filter(|manifest| manifest.content == DATA) {
-            for live in self.live_files(manifest, &manifests).await? {
-                if self.has_outdated_row(&live, outdated).await? {
-                    return Ok(());
-                }
-            }
+        let has_outdated_rows = self.has_outdated_rows(outdated).await?;
+        // Times cannot tell old rows from new ones that were sent at once, or that another partition
+        // has brought first. The names need not wait for that, since the columns show it.
+        if has_outdated_rows && !self.can_restore_names().await? {
+            return Ok(());
         }
 
         // The report of a split names columns, and so cannot outlast their names.
         let mut change = self.no_change();
         splits::restore_names(&mut change.layout);
-        let is_due = moment.now >= outdated.reported_until();
+        let is_due = !has_outdated_rows && moment.now >= outdated.reported_until();
         change.mark.end_stale(|why| splits::is_split(why) || (is_due && is_of_outdated_rows(why)));
 
         let has_report = change.mark.stale_reasons().any(is_of_outdated_rows);
@@ -115,6 +113,43 @@ impl<E: Entries> Table<'_, E> {
             self.commit(&change, moment).await?;
         }
         Ok(())
+    }
+
+    /// Whether a query by a field's name misses values, because the field has had another type.
+    pub(crate) async fn has_split_column(&self) -> Result<bool> {
+        Ok(splits::is_misnamed(&self.layout)
+            || self.has_value_in(splits::columns_of_former_types(&self.layout).collect()).await?)
+    }
+
+    async fn can_restore_names(&self) -> Result<bool> {
+        Ok(splits::is_misnamed(&self.layout)
+            && !self.has_value_in(splits::absent_columns(&self.layout).collect()).await?)
+    }
+
+    /// Whether a row that is not deleted has a value in one of the `columns`.
+    async fn has_value_in(&self, columns: Vec<&Field>) -> Result<bool> {
+        if columns.is_empty() {
+            return Ok(false);
+        }
+        for live in self.all_live_files().await? {
+            let deleted = self.deleted(&live).await?;
+            let stored = Stored::open(&self.folder, &live.file).await?;
+            for column in &columns {
+                if stored.has_value(column.id, &deleted).await? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    async fn has_outdated_rows(&self, outdated: Outdated) -> Result<bool> {
+        for live in self.all_live_files().await? {
+            if self.has_outdated_row(&live, outdated).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn has_outdated_row(&self, live: &LiveDataFile, outdated: Outdated) -> Result<bool> {

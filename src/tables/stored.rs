@@ -255,6 +255,28 @@ impl<'a> Stored<'a> {
         Ok(numbers)
     }
 
+    /// Whether the table's column `id` has a value in a row that is not `deleted`. The column may have
+    /// another name in this file.
+    pub(crate) async fn has_value(&self, id: i32, deleted: &[bool]) -> Result<bool> {
+        let schema = self.footer.file_metadata().schema_descr();
+        let is_of_column = |leaf: &usize| {
+            let column = schema.get_column_root(*leaf).get_basic_info();
+            column.has_id() && column.id() == id
+        };
+        let Some(leaf) = (0..schema.num_columns()).find(is_of_column) else { return Ok(false) };
+        let path = schema.column(leaf).path().string();
+
+        let mut first_row = 0;
+        for number in 0..self.groups() {
+            let leaf = self.column(number, &path).await?.unwrap_or_default();
+            if leaf.filled_rows().any(|row| deleted.get(first_row + row) == Some(&false)) {
+                return Ok(true);
+            }
+            first_row += self.row_count(number);
+        }
+        Ok(false)
+    }
+
     /// The timestamps of the records in the row group with this `number`; −1 for one that has none.
     pub(crate) async fn timestamps(&self, number: usize) -> Result<Vec<Millis>> {
         let microseconds = self.optional_numbers(number, "_kafka.timestamp").await?;

@@ -107,6 +107,24 @@ def test_a_migration_is_harmless_or_is_reported_and_then_repaired(capture: Captu
     until("the column has the new values", lambda: capture.node.readers.sql(query) == [{"cups": "1 cups"}])
 
 
+def test_a_check_does_not_pass_an_iceberg_table_with_a_field_in_two_columns(capture: Capture) -> None:
+    database = capture.database
+    database.sql("CREATE TABLE prices (id int PRIMARY KEY, net numeric(10, 2))", "INSERT INTO prices VALUES (1, 1.5)")
+    publish_all(database)
+    capture.create("--iceberg", "--set=repair.automatically=false")
+    verify(capture, 0)
+
+    # The old record still has the right number, so the topic equals the table.
+    database.sql("ALTER TABLE prices ALTER net TYPE numeric(16, 4)", "INSERT INTO prices VALUES (2, 2.5)")
+    [failure] = verify(capture, UNANSWERED)["failures"]
+    assert "in two columns" in failure and doubted(capture) == ["prices"]
+
+    capture.command("--alter", "--set=repair.automatically=true")
+    verify(capture, 0)
+    query = f"SELECT sum(net) AS net FROM lake.kafka.{capture.name}_public_prices"
+    assert capture.node.readers.sql(query) == [{"net": 4}]
+
+
 def test_a_transaction_that_is_resumed_puts_no_other_deferrable_key_in_doubt(capture: Capture) -> None:
     database = capture.database
     database.sql("CREATE TYPE seats_state AS ENUM ('open')")

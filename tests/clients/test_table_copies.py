@@ -189,6 +189,22 @@ def test_each_form_of_a_left_out_value_is_reported(dev: Dev, has_schemas: bool) 
     assert source.writer()["rejected"]["total"] == len(PLACEHOLDERS)
 
 
+def test_a_column_gets_its_name_back_although_old_and_new_rows_have_one_timestamp(dev: Dev) -> None:
+    source = Source(dev, "rekeyed_at_once", {})
+    source.send("r", {"id": 1}, timestamp=1000)
+    source.catch_up()
+    for kind, operation, key in ("string", "r", "a"), ("int32", "c", 2), ("string", "r", "b"):
+        source.columns["id"] = kind
+        source.send(operation, {"id": key}, timestamp=2000)
+    assert "the column id_2 instead of id" in source.report()
+
+    source.columns["id"] = "int32"
+    for key in 1, 2:
+        source.send("d", {"id": key}, timestamp=2000)
+    source.catch_up()
+    assert source.rows("id") == [("a",), ("b",)] and "instead of" not in source.report()
+
+
 def test_a_split_column_is_reported_and_a_nan_is_a_value(dev: Dev) -> None:
     source = Source(dev, "changed", {"price": "int32"})
     source.send("r", {"id": 1, "price": 10})

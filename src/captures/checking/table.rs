@@ -41,6 +41,8 @@ const ROWS_IN_TURN: usize = 256;
 const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 /// How often the records are read that a partition has got while it was being read.
 const TAILS_MAX: usize = 3;
+/// How often the check looks whether a column of the Iceberg table has got its name back.
+const SPLIT_LOOKS: usize = 4;
 /// The most rows that a finding names, and the most characters of a key.
 const NAMED_MAX: usize = 100;
 const KEY_CHARACTERS_MAX: usize = 200;
@@ -60,7 +62,7 @@ pub(super) struct Comparison {
     pub(super) changing: u64,
     pub(super) unproven: u64,
     pub(super) findings: Vec<Finding>,
-    /// Why the Iceberg table was not compared, although there is one.
+    /// Why the Iceberg table is not proven equal, if no finding says so.
     pub(super) table_failure: Option<String>,
     /// What else was not compared, with the reason.
     pub(super) left_out: Vec<String>,
@@ -176,6 +178,17 @@ pub(super) async fn check(
 fn leaves_changes_out(options: &Options) -> bool {
     let drops_deletions = options.unwrap.as_ref().is_some_and(|it| it.deletions == Deletions::Drop);
     drops_deletions || ["c", "u", "d"].iter().any(|letter| options.skips(letter))
+}
+
+/// After a repair, a column gets its name back with the commit after that of the last rows.
+async fn stays_split(table: &LastValues) -> std::result::Result<bool, String> {
+    for _ in 0..SPLIT_LOOKS {
+        if !table.has_split_column().await? {
+            return Ok(false);
+        }
+        sleep(5 * PAUSE).await;
+    }
+    Ok(true)
 }
 
 fn changed_meanwhile() -> Failure {
@@ -321,6 +334,12 @@ impl TableCheck<'_, '_> {
                 return Err(Failure::Refused("it does not catch up with its topic".to_owned()));
             }
             sleep(5 * PAUSE).await;
+        }
+
+        // Its rows are compared by the records that they were made of, which says nothing of the columns' names.
+        if stays_split(&table).await.map_err(Failure::Refused)? {
+            let why = "its Iceberg table: a column whose type has changed has its values in two columns, until a repair";
+            self.comparison.table_failure = Some(why.to_owned());
         }
 
         self.note_progress("reads the Iceberg table");

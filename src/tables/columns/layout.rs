@@ -27,7 +27,7 @@ pub(super) const AS_JSON: &str = " as JSON";
 const DROPPED: &str = "was dropped";
 
 /// The strings by which a column is recognized as that of a field.
-type Keys = BTreeSet<String>;
+pub(super) type Keys = BTreeSet<String>;
 
 /// For the id of each column, the position of its value in the struct around it.
 pub(crate) type Sources = BTreeMap<i32, usize>;

@@ -69,6 +69,11 @@ impl Leaf {
         })
     }
 
+    /// The rows in which the table's column that this leaf belongs to is not null. A row may come several times.
+    pub(crate) fn filled_rows(&self) -> impl Iterator<Item = usize> {
+        self.entries().filter(|(_, levels, _)| levels.definition > 0).map(|(row, ..)| row)
+    }
+
     /// A checksum of the numbers.
     pub(crate) fn sum(&self) -> String {
         self.numbers

@@ -5,7 +5,9 @@
 //! a new column, and show their old values in one that was dropped and added again.
 //! All that the writer sees is a row that has other columns than the last one.
 
-use super::layout::{AS_JSON, Layout, Sources, free_name, is_further_column};
+use std::collections::BTreeMap;
+
+use super::layout::{AS_JSON, Keys, Layout, Sources, free_name, is_further_column};
 use crate::iceberg::schema::Field;
 use crate::rows::RECORD_KEY;
 use vltava_protocol::types::Millis;
@@ -113,25 +115,33 @@ pub(crate) fn has_former_columns(layout: &Layout, sources: &Sources) -> bool {
     })
 }
 
+/// The columns that the database's last row lacked.
+pub(crate) fn absent_columns(layout: &Layout) -> impl Iterator<Item = &Field> {
+    layout.schema.fields.iter().filter(|column| is_absent(&layout.keys, column) == Some(true))
+}
+
+/// The columns in which fields had their values while they had another type.
+pub(crate) fn columns_of_former_types(layout: &Layout) -> impl Iterator<Item = &Field> {
+    absent_columns(layout).filter(|former| {
+        layout.schema.fields.iter().any(|column| replaces(&layout.keys, column, former))
+    })
+}
+
+/// Whether a field has its values in a column with a spare name.
+pub(crate) fn is_misnamed(layout: &Layout) -> bool {
+    restore_names(&mut layout.clone())
+}
+
 /// Gives each column that a field has got for another type the name of the field's former column. No
 /// row may use that any more. Returns whether a name has changed.
 ///
 /// The former column stays under another name, since an erasure must find its values in old files.
 pub(crate) fn restore_names(layout: &mut Layout) -> bool {
     let Layout { schema, keys, .. } = layout;
-    let is_absent = |column: &Field| keys.get(&column.id).map(|keys| keys.contains(ABSENT));
-    let is_same_field = |one: &Field, other: &Field| match (keys.get(&one.id), keys.get(&other.id))
-    {
-        (Some(one), Some(other)) => {
-            one.iter().any(|key| other.iter().any(|other| without_json(other) == without_json(key)))
-        }
-        _ => false,
-    };
-
     let fields = &mut schema.fields;
     let mut has_renamed = false;
     for former in 0..fields.len() {
-        if is_absent(&fields[former]) != Some(true) {
+        if is_absent(keys, &fields[former]) != Some(true) {
             continue;
         }
         let name = fields[former].name.clone();
@@ -140,9 +150,7 @@ pub(crate) fn restore_names(layout: &mut Layout) -> bool {
             let has_spare_name = is_further_column(&column.name, &name)
                 || column.name == aside
                 || is_further_column(&column.name, &aside);
-            has_spare_name
-                && is_absent(column) == Some(false)
-                && is_same_field(column, &fields[former])
+            has_spare_name && replaces(keys, column, &fields[former])
         };
         let Some(present) = fields.iter().position(is_successor) else { continue };
 
@@ -151,6 +159,20 @@ pub(crate) fn restore_names(layout: &mut Layout) -> bool {
         has_renamed = true;
     }
     has_renamed
+}
+
+/// `None` for a column that the writer does not fill.
+fn is_absent(keys: &BTreeMap<i32, Keys>, column: &Field) -> Option<bool> {
+    keys.get(&column.id).map(|keys| keys.contains(ABSENT))
+}
+
+/// Whether `column` now gets the values of the field that `former` has had.
+fn replaces(keys: &BTreeMap<i32, Keys>, column: &Field, former: &Field) -> bool {
+    let (Some(one), Some(other)) = (keys.get(&column.id), keys.get(&former.id)) else {
+        return false;
+    };
+    !one.contains(ABSENT)
+        && one.iter().any(|key| other.iter().any(|other| without_json(other) == without_json(key)))
 }
 
 fn without_json(key: &str) -> &str {

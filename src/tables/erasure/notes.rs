@@ -13,7 +13,6 @@ use crate::Result;
 use crate::actor::compute;
 use crate::catalog::Entries;
 use crate::folder::{Folder, random_name};
-use crate::iceberg::manifest::DATA;
 use crate::last::{COLUMNS, Identity, PARTITION_COLUMN, identity};
 use crate::mark::Kind;
 use crate::stored::{Group, Stored};
@@ -212,24 +211,21 @@ impl<E: Entries> Table<'_, E> {
     /// Notes which of the `erased` keys have got a row again.
     async fn find_new_rows(&self, mut erased: Erased) -> Result<Erased> {
         let [high_column, low_column, _] = COLUMNS;
-        let manifests = self.manifests().await?;
-        for manifest in manifests.iter().filter(|manifest| manifest.content == DATA) {
-            for live in self.live_files(manifest, &manifests).await? {
-                let mut deleted = self.deleted(&live).await?.into_iter();
-                let stored = Stored::open(&self.folder, &live.file).await?;
-                for group in 0..stored.groups() {
-                    let highs = stored.numbers(group, high_column).await?;
-                    let lows = stored.numbers(group, low_column).await?;
-                    (erased, deleted) = compute(move || {
-                        for (high, low) in highs.into_iter().zip(lows) {
-                            if deleted.next() == Some(false) {
-                                erased.follow([high, low], true);
-                            }
+        for live in self.all_live_files().await? {
+            let mut deleted = self.deleted(&live).await?.into_iter();
+            let stored = Stored::open(&self.folder, &live.file).await?;
+            for group in 0..stored.groups() {
+                let highs = stored.numbers(group, high_column).await?;
+                let lows = stored.numbers(group, low_column).await?;
+                (erased, deleted) = compute(move || {
+                    for (high, low) in highs.into_iter().zip(lows) {
+                        if deleted.next() == Some(false) {
+                            erased.follow([high, low], true);
                         }
-                        (erased, deleted)
-                    })
-                    .await?;
-                }
+                    }
+                    (erased, deleted)
+                })
+                .await?;
             }
         }
         Ok(erased)

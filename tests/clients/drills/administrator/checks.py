@@ -13,8 +13,6 @@ from drills.life.ledger import Finding
 
 # How long the owner takes to notice each state. A failing capture tries again within ten seconds.
 NOTICE_SECONDS = {"stopped": 8, "failing": 14}
-# What an Iceberg table says while a field has two columns.
-SPLIT = "which older rows still use"
 
 
 def joined(found: list[Difference], reports: Reports) -> str:
@@ -107,9 +105,6 @@ def check_verdict(world: World, before: list[Difference]) -> None:
     said = world.brokers.order("--verify", "--json", *(["--tables", suspect] if suspect else []))
     blamed = {finding["table"] for finding in json.loads(said.output or "{}").get("findings", [])}
     if said.code == 0 and suspect:
-        # After a repair, the column of a new type gets its old name only with one of the table's next commits.
-        if any(SPLIT in problem for problem in world.reports().about_iceberg(suspect)):
-            world.patiently(lambda: check_passed(world, suspect))
         check_passed(world, suspect)
     if innocent := blamed & world.quiet.keys():
         raise Finding("--verify blames a right copy", f"{innocent}: {said.text}")
