@@ -25,8 +25,7 @@ use vltava_protocol::extensions::tag;
 use vltava_protocol::json::decode;
 use vltava_protocol::mirrors::link::{OWNER, is_secret};
 use vltava_protocol::mirrors::{
-    ACTION, ASK_ALONE, SEND_ALONE, SOURCE_NAME, TOPICS_MAX, TRUNCATE, entry_of, resource_with,
-    switch,
+    ACTION, SEND_ALONE, SOURCE_NAME, TOPICS_MAX, TRUNCATE, entry_of, resource_with, switch,
 };
 use vltava_protocol::types::host_port;
 use vltava_protocol::wire::api_key::ListenerKind;
@@ -307,7 +306,7 @@ pub(super) async fn describe(
         }
         _ if are_previews => Box::pin(previews(call, resources)).await,
         [resource] => Ok(vec![entries(call, resource).await]),
-        _ => Err(invalid(ASK_ALONE)),
+        _ => Err(invalid("A request describes one resource of cluster mirrors.")),
     };
     // An error of the whole request is repeated for each resource.
     let answers = answered.unwrap_or_else(|error| vec![Err(error); resources.len()]);

@@ -5,16 +5,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{
-    Action, Start, change_resource, describe_resource_request, empty_response, start_resource,
-};
+use super::{Action, Start, change_resource, empty_response, start_resource};
 use crate::admin::settings::{Scope, alter_request, describe_request};
 use crate::{ClientError, Cluster, Connection};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::PREVIEW;
 use vltava_protocol::mirrors::state::Loss;
-use vltava_protocol::mirrors::{ASK_ALONE, SEND_ALONE, TOPICS_MAX};
+use vltava_protocol::mirrors::{SEND_ALONE, TOPICS_MAX};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_configs::DescribeConfigsResult;
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
@@ -106,18 +104,7 @@ async fn request_previews(
 ) -> Result<Vec<DescribeConfigsResult>, ClientError> {
     let name = |topic: &String| format!("{link}:{topic}");
     let request = describe_request(PREVIEW, topics.iter().map(name), Scope::All);
-    let mut results = connection.ask(&request).await?.results;
-
-    // The broker may demand a separate request for each topic.
-    if results.iter().any(|result| result.error_message.as_deref() == Some(ASK_ALONE)) {
-        results.clear();
-        for topic in topics {
-            results.extend(
-                connection.ask(&describe_resource_request(PREVIEW, &name(topic))).await?.results,
-            );
-        }
-    }
-
+    let results = connection.ask(&request).await?.results;
     if results.len() == topics.len() { Ok(results) } else { Err(empty_response()) }
 }
 
@@ -186,8 +173,7 @@ pub async fn send(
             results.insert(resource.resource_name, result);
         }
 
-        // An earlier release of Vltava refuses all changes of any request that has several. If that
-        // has happened, send the rest one by one.
+        // The same request would be refused again, as when it names a topic twice.
         let were_all_queued_again = waiting.len() == unsent_count + sent_count;
         if were_all_queued_again {
             changes_per_request = 1;
@@ -210,18 +196,21 @@ mod tests {
         IncrementalAlterConfigsResponse,
     };
 
+    /// Nodes and tools of 0.5.0 send and expect these very words.
+    const REFUSAL: &str = "A request changes one cluster mirror or one topic.";
+
     #[tokio::test]
     async fn topics_share_a_request_unless_the_broker_refuses_that() {
-        for (is_old, wanted) in [(false, 1), (true, 4)] {
+        for (refuses, wanted) in [(false, 1), (true, 4)] {
             let requests = Arc::new(AtomicUsize::new(0));
             let counted = Arc::clone(&requests);
             let address = testing::serve(&[(ApiKey::IncrementalAlterConfigs, 1)], move |asked| {
                 counted.fetch_add(1, Ordering::Relaxed);
                 let request: IncrementalAlterConfigsRequest = asked.read();
-                let is_refused = is_old && request.resources.len() > 1;
+                let is_refused = refuses && request.resources.len() > 1;
                 let answer = |one: AlterConfigsResource| AlterConfigsResourceResponse {
                     error_code: if is_refused { ErrorCode::InvalidRequest.code() } else { 0 },
-                    error_message: is_refused.then(|| SEND_ALONE.to_owned()),
+                    error_message: is_refused.then(|| REFUSAL.to_owned()),
                     resource_name: one.resource_name,
                     ..Default::default()
                 };

@@ -32,11 +32,8 @@ pub const SYNC_CLIENT_PREFIX: &str = "mirror-copier-";
 
 /// The most topics in one request.
 pub const TOPICS_MAX: usize = 1_000;
-/// The error for a topic that must be sent again in a request of its own. Earlier releases return it for every request
-/// with several topics.
+/// The error for a topic that must be sent again in another request. Tools compare it, so it must not change.
 pub const SEND_ALONE: &str = "A request changes one cluster mirror or one topic.";
-/// The error for a preview that must be requested on its own.
-pub const ASK_ALONE: &str = "A request describes one resource of cluster mirrors.";
 
 /// Whether `kind` is one of the resource types of mirrors.
 pub const fn is_mirror_resource(kind: i8) -> bool {
