@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 
 from drills.life.desk import NotNow
@@ -23,7 +24,10 @@ def set_offset(operator: Operator, topic: TopicPlan, offset: int, change: Callab
     world, group = operator.world, idle_group(topic)
     with world.clients.ledger(topic) as ledger:
         known = (dict(ledger.ordered_starts), ledger.open_deletions)
-    operator.set_fact(f"the offset of {group}", offset, partial(world.main.view.committed, group, topic.name), change)
+    # The undo of the topic's deletion brings back the offsets that it had, also of a group that was deleted since.
+    with world.desk.claim(f"what undo keeps of {topic.name}") if offset == -1 else nullcontext():
+        committed = partial(world.main.view.committed, group, topic.name)
+        operator.set_fact(f"the offset of {group}", offset, committed, change)
     with world.clients.ledger(topic) as ledger:
         # If records were deleted meanwhile, the tool has rightly chosen a later offset.
         if known != (ledger.ordered_starts, ledger.open_deletions):
