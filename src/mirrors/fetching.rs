@@ -244,6 +244,11 @@ impl Fetcher {
             self.slots.insert(id, slot);
         }
 
+        // A copy that was deleted and started again is the same partition for the source. One request
+        // would ask for it and tell the source to forget it, and the source would then never send it.
+        if !old_slots.is_empty() {
+            self.session.failed(None);
+        }
         // Both the partitions that have gone and the present ones must be updated in the session.
         self.changed.extend(self.asked.keys().chain(self.slots.keys()));
 
@@ -598,15 +603,25 @@ impl Fetcher {
 
         let mut policies = Policies::default();
         let mut halts = Vec::new();
+        let context = &self.shared.context;
+        // One replica for each log directory with a new start.
+        let mut unstored = BTreeMap::new();
         for (id, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.start.is_due(&slot.job.led))
         {
-            let context = &self.shared.context;
             let ordered_start =
                 ordered_starts.get(&slot.job.source_partition()).map_or(0, |at| *at);
             let led = &slot.job.led;
             let adopted =
                 slot.start.adopt(context, connection, led, ordered_start, &mut policies).await;
             halts.extend(adopted.err().map(|halt| (*id, halt)));
+            unstored.insert(led.replica.log_dir(), led.replica.clone());
+        }
+        // After a failover no source says again where the log starts, so a crash must not lose that.
+        if let Some(logs) = &context.logs {
+            for replica in unstored.values() {
+                // A full disk must not hold the mirror up. The upkeep stores the start when there is room.
+                let _ = replica.store_start(logs).await;
+            }
         }
         for (id, halt) in halts {
             self.halt(id, halt);

@@ -10,6 +10,7 @@
 //! interrupts the fetching of a partition, for a retry or for a report to the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::BytesMut;
 
@@ -19,6 +20,7 @@ use crate::copying::{append, without_deleted};
 use crate::cutting::{self, Cut};
 use crate::fetching::Job;
 use crate::leading::{Halt, LedPartition};
+use crate::masked::UNPACKED_MAX;
 use crate::retention::{self, Retention};
 use crate::source::Plan;
 use vltava_client::offsets::{self, EARLIEST, LATEST};
@@ -32,7 +34,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
 use vltava_protocol::mirrors::state::Point;
 use vltava_protocol::types::{Millis, Offset, TopicId, TopicPartition};
-use vltava_protocol::wire::records::BatchMut;
+use vltava_protocol::wire::records::{Batch, BatchMut};
 use vltava_requests::api::context::Context;
 use vltava_runtime::faults::is_planted;
 
@@ -92,6 +94,12 @@ impl Start {
         })
     }
 
+    /// Whether the log has yet to delete records that the source has deleted, or to decide on that.
+    pub(super) fn is_pending(&self, led: &LedPartition) -> bool {
+        let start = led.replica.shared_view().log_start_offset();
+        self.last_seen > self.last_decided.max(start) || self.deletable_below > start
+    }
+
     /// Whether the source's log start is new to this fetcher, which has not seen it move.
     pub(super) fn is_unexplained(&self) -> bool {
         self.last_seen > self.last_decided && self.first_seen == Some(self.last_seen)
@@ -146,8 +154,12 @@ impl Start {
 
         // This runs on every call, since records that were not committed before may be now.
         let deletable_below = self.deletable_below;
-        led.with_log(move |_, log| {
+        let logs = context.logs.clone();
+        led.with_log(move |led, log| {
             log.delete_records(deletable_below.min(log.view().high_watermark()))?;
+            if let Some(logs) = logs {
+                logs.note(led.replica.log_dir(), &led.replica.name, || log.offsets());
+            }
             Ok(())
         })
         .await
@@ -259,15 +271,14 @@ impl Start {
         // Takes the time of the newest missing batch, or of the oldest if compaction has left a gap there.
         for offset in [start - 1, self.last_seen] {
             let bytes = asking::batch(connection, job, offset).await?;
-            let header = first_batch(&bytes).map(|batch| *batch.header());
-            written_at = header
-                .filter(|header| header.base_offset < start)
-                .map(|header| header.max_timestamp);
+            written_at = first_batch(&bytes)
+                .filter(|batch| may_have_records(batch, self.last_seen..start))
+                .map(|batch| batch.header().max_timestamp);
             if written_at.is_some() {
                 break;
             }
         }
-        // No batch lies before the local start, so the missing offsets hold no records.
+        // The missing offsets hold no records.
         let Some(written_at) = written_at else { return Ok(None) };
 
         let ours = Retention::from_log_config(&led.replica.settings().config);
@@ -287,6 +298,15 @@ impl Start {
         let is_allowed = false;
         Err(led.require_truncation(Point::NOTHING, &why, is_allowed))
     }
+}
+
+/// Whether `batch` may have a record at one of `offsets`. Its header does not tell: a batch keeps its
+/// offsets when it loses records, by compaction or as the first batch of a mirror.
+fn may_have_records(batch: &Batch<'_>, offsets: Range<Offset>) -> bool {
+    let Ok(payload) = batch.payload(UNPACKED_MAX) else {
+        return batch.header().base_offset < offsets.end;
+    };
+    payload.records().any(|record| record.map_or(true, |record| offsets.contains(&record.offset)))
 }
 
 /// Adds the source's log start offsets to the plan for the existing topic `name`, as the offsets
@@ -346,7 +366,7 @@ async fn skip(
     connection: &Connection,
     job: &Job,
     end: Offset,
-    offsets: std::ops::Range<Offset>,
+    offsets: Range<Offset>,
 ) -> Result<bool, Halt> {
     let now = context.clock.now();
     // The first batch after the gap may begin before the source's log start offset.
@@ -395,7 +415,7 @@ async fn skip(
 fn abort_ended_transactions(
     led: &LedPartition,
     log: &mut Log,
-    gap: std::ops::Range<Offset>,
+    gap: Range<Offset>,
     continued: &BTreeSet<i64>,
     now: Millis,
 ) -> Result<Option<Offset>, Halt> {

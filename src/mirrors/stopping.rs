@@ -1,7 +1,7 @@
 //! The checks of a partition before a graceful stop, and before a switch.
 
 use crate::fetching::Job;
-use crate::leading::Halt;
+use crate::leading::{Halt, LedPartition};
 use crate::masked;
 use crate::starts::Start;
 use vltava_client::Connection;
@@ -9,6 +9,8 @@ use vltava_log::Log;
 use vltava_protocol::mirrors::state::Stored;
 use vltava_protocol::mirrors::switch::{EPOCH_JUMP, Stage, Switch};
 use vltava_requests::api::context::Context;
+
+const DELETING: &str = "Waiting until the replicas have deleted what the source has deleted.";
 
 /// Checks that a partition can take over in `switch`, and notes that in its progress. Its leader
 /// epoch must be far above the source's, and it must have the source's first records.
@@ -23,6 +25,12 @@ pub(super) async fn check_for_switch(
     let checked = Some((switch.serial, job.led.leader_epoch));
     if switch.stage == Stage::Awaiting && masked::needs_consent(context, led) {
         return Err(Halt::Problem(masked::NEEDS_CONSENT.to_owned()));
+    }
+    if switch.stage == Stage::Awaiting && is_deleting(context, led, start) {
+        let mut progress = led.progress.lock();
+        progress.checked_for = None;
+        progress.problem = Some(DELETING.to_owned());
+        return Ok(());
     }
     if switch.stage == Stage::Awaiting && led.progress.lock().checked_for != checked {
         if led.leader_epoch - job.source_epoch < EPOCH_JUMP / 2 {
@@ -48,6 +56,9 @@ pub(super) async fn check_for_stop(
     if masked::needs_consent(context, &job.led) {
         return Ok(masked::NEEDS_CONSENT);
     }
+    if is_deleting(context, &job.led, start) {
+        return Ok(DELETING);
+    }
     let expired = start.verify(context, connection, job).await?;
     let offering = job.led.with_log(move |led, log| match (obstacle(log), led.stop(log)) {
         (Some(text), _) => Ok(text),
@@ -57,6 +68,13 @@ pub(super) async fn check_for_stop(
         (None, halt) => Err(halt),
     });
     offering.await
+}
+
+/// Whether this leader, or a follower that could take its place, would still serve records that the
+/// mirror is to delete. Once the mirror has stopped, no source tells them to.
+fn is_deleting(context: &Context, led: &LedPartition, start: &Start) -> bool {
+    let is_pending = start.is_pending(led) && !context.partitions.deletions().is_paused();
+    is_pending || led.replica.successor_may_have_deleted_records()
 }
 
 /// The reason why a log that has all records of the source cannot stop gracefully yet.

@@ -46,6 +46,11 @@ impl Replica {
         (0..self.deleted_to()).contains(&follower_start)
     }
 
+    /// Whether a follower in sync may still have records that a command has deleted from this leader's log.
+    pub fn successor_may_have_deleted_records(&self) -> bool {
+        self.deleted_to() > 0 && self.successor_may_have(self.deleted_to())
+    }
+
     /// The offset before which a command has deleted this log's records.
     fn deleted_to(&self) -> Offset {
         let removals = self.shared_view().removals();

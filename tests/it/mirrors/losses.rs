@@ -9,6 +9,7 @@ use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
+use vltava_protocol::wire::messages::delete_topics::DeleteTopicsRequest;
 
 use super::*;
 use crate::cluster::{text, vltava};
@@ -291,6 +292,81 @@ fn the_start_of_the_source_is_followed_only_in_a_deletion() {
     until("the mirror starts again", || start(&west, false).is_ok());
     until("it has the source's start", || span(&west) == [18, 19]);
     assert_eq!((count(&west, "payload: secret"), count(&west, "payload: kept")), (0, 1));
+}
+
+#[test]
+fn records_that_the_source_has_deleted_do_not_return_with_a_crash_after_a_failover() {
+    let east = node();
+    // Its checkpoints have the default interval of a minute.
+    let mut west = Cluster::combined(1, &["offsets.topic.replication.factor=1"]);
+    create(&east, &[]);
+    write_batch(&east, &["secret", "kept"]);
+    connect(&west, &east, &[]);
+    until("the mirror starts", || start(&west, false).is_ok());
+    await_end(&west, 2);
+    delete_before(&east, 1);
+    until("the mirror follows", || span(&west) == [1, 2]);
+    tool(&west, &["--stop", "--now"]);
+
+    west.kill(1);
+    west.start(1);
+    until("the log is open", || span(&west)[1] == 2);
+    assert_eq!(span(&west), [1, 2]);
+}
+
+#[test]
+fn the_way_back_misses_no_offsets_that_have_no_records() {
+    let east = node();
+    let west = node();
+    create(&east, &["retention.ms=-1"]);
+    write_batch(&east, &["secret", "kept"]);
+    delete_before(&east, 1);
+    // A copy with its own retention begins where its first batch does.
+    create(&west, &["retention.ms=-1"]);
+    connect(&west, &east, &[(EXCLUDE, "retention.ms")]);
+    until("the mirror starts", || start(&west, false).is_ok());
+    assert_eq!(await_end(&west, 2), 0);
+    tool(&west, &["--stop"]);
+
+    connect(&east, &west, &[]);
+    until("the way back starts", || start(&east, false).is_ok());
+    await_end(&east, 2);
+    change(&east, Action::Stop);
+    assert!(await_phase(&east, Phase::Stopped).mirror.is_in_order);
+}
+
+#[test]
+fn a_copy_that_is_deleted_and_started_again_between_two_fetches_is_filled() {
+    let east = node();
+    let west = Cluster::split(1, 2, &["broker.session.timeout.ms=60000"]);
+    let cordon = ["--entity-type=brokers", "--entity-name=1", "--add-config=cordoned.log.dirs=*"];
+    assert!(west.tool("configs", &[&["--alter"], &cordon[..]].concat(), "").contains("Completed"));
+    create(&east, &[]);
+    write(&east, "first", 2);
+    link(&west, &east);
+    let options = Start { truncate: true, replication_factor: Some(1) };
+    ask(&west, async |it| mirrors::start(it, "other", "t", options).await).expect("a copy");
+    await_end(&west, 2);
+    assert_eq!(west.leaders("t"), [2]);
+
+    // The leader learns of both changes at once.
+    west.pause(2);
+    ask(&west, async |_| {
+        let address = west.bootstrap_without(2);
+        let settings = vltava_client::Settings::default();
+        let mut other = vltava_client::Cluster::new(&address, settings, Duration::from_secs(30));
+        let request = DeleteTopicsRequest {
+            topic_names: vec!["t".to_owned()],
+            timeout_ms: 30_000,
+            ..Default::default()
+        };
+        other.any().await?.send(&request, 5).await?;
+        mirrors::start(&mut other, "other", "t", options).await
+    })
+    .expect("a new copy");
+    west.resume(2);
+    write(&east, "second", 1);
+    await_end(&west, 3);
 }
 
 #[test]
