@@ -84,7 +84,8 @@ def retire(producer: Producer) -> None:
 
 
 def write(topic: str, is_transactional: bool) -> None:
-    own = {"transactional_id": topic} if is_transactional else {"enable_idempotence": True}
+    # The log then says why an idempotent producer has numbered its batches anew, which can double records.
+    own = {"transactional_id": topic} if is_transactional else {"enable_idempotence": True, "debug": "eos"}
     group = Consumer(settings(group_id=f"{topic}-progress")).consumer_group_metadata()
     producer = None
     for first in itertools.count(0, ROUND):
