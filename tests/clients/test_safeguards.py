@@ -26,7 +26,7 @@ from support.tiered_cluster import BROKER, EAGER, EARLIEST, LATEST, TIERED, Brok
 from support.web import tool
 
 CORRUPT, UNKNOWN_TOPIC, NOT_LEADER, RETRY, UNKNOWN_MEMBER, INVALID_RECORD = 2, 3, 6, 19, 25, 87
-OUT_OF_ORDER, DUPLICATE, FENCED = 45, 46, 110
+OUT_OF_ORDER, DUPLICATE, STORAGE_ERROR, FENCED = 45, 46, 56, 110
 DAY_MS = 86_400_000
 # Moves the wall clock of a process by 30 days while the file in AHEAD or in BEHIND exists.
 WRONG_CLOCK = """
@@ -78,6 +78,16 @@ def test_a_batch_that_reaches_a_new_leader_early_is_retried_and_only_a_real_gap_
         # The former leader answers late, when the new one has taken more than five later batches.
         assert codes(2, 5, 6, 7, 8, 1, 9) == [0, 0, 0, 0, DUPLICATE, 0]
         assert topic.offset(LATEST) == 10
+
+
+def test_a_sole_replica_reports_no_gap_that_its_own_refusal_has_left(tmp_path: Path) -> None:
+    """After that error librdkafka numbers its batches anew, and doubles the unanswered ones of other partitions."""
+    with closing(Dev(tmp_path)) as dev:
+        dev.do("topic t")
+        assert send(dev, "t", 1, 0) == [0]
+        dev.do("fail Produce error=KAFKA_STORAGE_ERROR times=1")
+        assert send(dev, "t", 1, 1, 2, 3, 2) == [STORAGE_ERROR, RETRY, RETRY, RETRY]
+        assert send(dev, "t", 1, 1, 2, 4) == [0, 0, OUT_OF_ORDER]
 
 
 def test_no_batch_overtakes_a_refused_one(tmp_path: Path) -> None:

@@ -42,14 +42,18 @@ pub(super) struct Sequence {
     epoch: i16,
     /// The sequence number of the batch's first record.
     first: i32,
+    pub(super) is_transactional: bool,
 }
 
 impl Sequence {
     /// Returns `None` if the producer is not idempotent.
     pub(super) fn from_header(header: &BatchHeader) -> Option<Self> {
-        let producer_id = header.producer_id;
-        let epoch = header.producer_epoch;
-        header.has_producer_id().then_some(Self { producer_id, epoch, first: header.base_sequence })
+        header.has_producer_id().then_some(Self {
+            producer_id: header.producer_id,
+            epoch: header.producer_epoch,
+            first: header.base_sequence,
+            is_transactional: header.is_transactional(),
+        })
     }
 
     /// Reads the sequence from a batch that has not been validated.
@@ -108,6 +112,13 @@ pub(super) fn note(call: &Call, place: Place<'_>, batch: Option<Sequence>, code:
     }
 }
 
+/// Whether this node has refused an earlier batch of the producer, which is expected to come again.
+pub(super) fn awaits_earlier(call: &Call, place: Place<'_>, batch: Sequence) -> bool {
+    let now = call.context.clock.monotonic();
+    let entry = call.context.refused_batches.update(hash(call, place), batch, now, |entry| entry);
+    entry.is_some_and(|earliest| earliest.holds_back(batch, now))
+}
+
 /// Records the refusal of a whole request.
 pub(super) fn note_all(call: &Call, request: &ProduceRequest, code: ErrorCode) {
     for topic in &request.topic_data {
@@ -139,6 +150,11 @@ impl Earliest {
     /// Whether `batch` is the retry of this batch, which the log may take now.
     const fn admits(self, batch: Sequence) -> bool {
         self.is_unknown && self.sequence == batch.first
+    }
+
+    /// Whether this batch comes before `batch`, and is still expected.
+    const fn holds_back(self, batch: Sequence, now: Millis) -> bool {
+        batch.is_after(self.sequence) && now - self.seen_at < GIVEN_UP_MS
     }
 
     /// Whether this batch comes after `batch`.
@@ -231,12 +247,7 @@ impl RefusedBatches {
     fn note(&self, place: HashedPartition, batch: Sequence, code: ErrorCode, now: Millis) {
         let is_unknown = code == ErrorCode::UnknownProducerId;
         self.update(place, batch, now, |entry| match entry {
-            // An earlier batch is still expected.
-            Some(earliest)
-                if batch.is_after(earliest.sequence) && now - earliest.seen_at < GIVEN_UP_MS =>
-            {
-                entry
-            }
+            Some(earliest) if earliest.holds_back(batch, now) => entry,
             _ if is_unknown || code.is_retriable() => {
                 let is_unknown = is_unknown || entry.is_some_and(|earliest| earliest.admits(batch));
                 Some(Earliest { sequence: batch.first, seen_at: now, is_unknown })
@@ -264,7 +275,7 @@ mod tests {
     const UNKNOWN: ErrorCode = ErrorCode::UnknownProducerId;
 
     const fn batch(first: i32) -> Sequence {
-        Sequence { producer_id: 7, epoch: 0, first }
+        Sequence { producer_id: 7, epoch: 0, first, is_transactional: false }
     }
 
     #[test]

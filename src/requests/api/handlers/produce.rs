@@ -702,7 +702,7 @@ fn send(
     // With `acks=0` there is no response, and so no retry that the batch could overtake.
     append.may_overtake =
         batch_context.acks != 0 && may_follow_refused_batch(call, &replica, sequence);
-    // Only among several replicas can a batch be in the log while its producer has no answer.
+    // Only among several replicas can another leader have had the batches before this one.
     let may_be_early =
         append.may_overtake && !checked.header.is_transactional() && !replica.is_alone();
 

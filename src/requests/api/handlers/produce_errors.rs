@@ -45,9 +45,16 @@ pub(super) fn note_failure(
     // With a message, the log has refused a gap for good. The producer gets that error, and will not retry.
     let is_final = code == ErrorCode::UnknownProducerId && response.error_message.is_some();
     let code = if is_final { ErrorCode::OutOfOrderSequenceNumber } else { code };
-    refused_batches::note(call, (name, id, response.index), batch, code);
+    let place = (name, id, response.index);
+    // A gap that this node's own refusal has left closes with the producer's retry. After the error, librdkafka would
+    // number all its unanswered batches anew, and so double those that other partitions have.
+    let is_early = code == ErrorCode::OutOfOrderSequenceNumber
+        && batch.is_some_and(|batch| {
+            !batch.is_transactional && refused_batches::awaits_earlier(call, place, batch)
+        });
+    refused_batches::note(call, place, batch, code);
 
-    if code == ErrorCode::UnknownProducerId {
+    if code == ErrorCode::UnknownProducerId || is_early {
         let text = "An earlier batch of this producer may be missing. Retry, earliest batch first.";
         response.error_code = ErrorCode::NotEnoughReplicas.code();
         response.error_message = Some(text.to_owned());
