@@ -85,6 +85,17 @@ pub(crate) struct Stored {
     pub(crate) is_lost: bool,
 }
 
+impl Stored {
+    /// The keys of the records that hold all this.
+    pub(crate) fn keys(&self, capture: &Capture) -> impl Iterator<Item = String> {
+        (self.tables.keys().map(|oid| key(capture, Some(*oid))))
+            .chain(self.position.iter().map(|_| key(capture, None)))
+            .chain(self.history.iter().map(|_| history_key(capture)))
+            .chain(self.hidden.keys().map(|oid| hidden_key(capture, *oid)))
+            .chain(self.notes.keys(&capture.id))
+    }
+}
+
 impl Position {
     /// Returns the end of the part of the capture's history that the database has. The error says why
     /// this is another database. The right one may come back, so that is no gap yet.
@@ -242,6 +253,14 @@ mod tests {
         let system = System { id: "7".to_owned(), timeline, end };
         let slot = confirmed.map(|lsn| Slot { confirmed: Some(lsn), ..Default::default() });
         position.resume_at(&system, fork.unwrap_or(end), slot.as_ref())
+    }
+
+    #[test]
+    fn a_deletion_that_is_repeated_has_no_key_to_remove() {
+        let capture = Capture { id: "id".to_owned(), ..Default::default() };
+        let stored = Stored { position: Some(Position::default()), ..Default::default() };
+        assert_eq!(Vec::from_iter(stored.keys(&capture)), ["id"]);
+        assert_eq!(Stored::default().keys(&capture).count(), 0);
     }
 
     #[test]

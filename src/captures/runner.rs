@@ -1,5 +1,6 @@
 //! Carries out what the operator wants of one capture, and tries again after each failure.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,13 +122,12 @@ async fn delete(job: &Job, mut writer: Writer, stored: Stored) -> Result<()> {
         drop_own_slot(job, &stored).await?;
     }
 
-    let keys = stored.tables.keys().map(|oid| Some(*oid)).chain([None]);
-    let keys = keys.map(|table| position::key(&job.capture, table));
-    let keys = keys.chain([position::history_key(&job.capture)]);
-    let hidden_keys = stored.hidden.keys().map(|oid| position::hidden_key(&job.capture, *oid));
-    let notes_keys = stored.notes.keys(&job.capture.id);
-    let tombstones = keys.chain(hidden_keys).chain(notes_keys).map(|key| (key, None));
-    sender::commit(&mut writer, job.capture.partition, tombstones.collect(), job.now()).await?;
+    // A repetition has nothing to remove, and must begin no transaction. The capture may be gone
+    // already, and then nobody would end it: other captures would wait for it to read their positions.
+    let tombstones: BTreeMap<_, _> = stored.keys(&job.capture).map(|key| (key, None)).collect();
+    if !tombstones.is_empty() {
+        sender::commit(&mut writer, job.capture.partition, tombstones, job.now()).await?;
+    }
     Ok(forget(&job.context, &job.name, &job.capture.id).await?)
 }
 
