@@ -8,6 +8,7 @@ from drills.administrator.application import refusals
 from drills.administrator.brokers import Said
 from drills.administrator.catalog import read_publication, read_tables, relatives
 from drills.administrator.plan import PASSWORD, PULSE, USER
+from drills.administrator.remedies import log_whole_rows
 from drills.administrator.reports import mentions
 from drills.administrator.session import Refused
 from drills.administrator.world import World
@@ -118,8 +119,14 @@ def correct_misfits(world: World) -> None:
             condition = column.family.is_misfit.format(c=column.name)
             if condition != "false" and world.session.run(f"SELECT 1 FROM {table} WHERE {condition}"):
                 value = column.value(world.designer.numbers())
-                with contextlib.suppress(Refused):
-                    world.sql(f"UPDATE {table} SET {column.name} = {value} WHERE {condition}")
+                update = f"UPDATE {table} SET {column.name} = {value} WHERE {condition}"
+                try:
+                    world.sql(update)
+                except Refused:
+                    # The owner may have published a table that has no replica identity.
+                    with contextlib.suppress(Refused):
+                        log_whole_rows(world, table)
+                        world.sql(update)
 
 
 def repair(world: World, tables: list[str]) -> Said:
