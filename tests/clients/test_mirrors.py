@@ -1,6 +1,8 @@
 """Region mirrors with real clients: the short form of scripts/drill mirror, a link that logs in, and a pause."""
 
+import re
 import socket
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,8 +14,10 @@ from drills.mirror_load import PARTITIONS, TOPIC, Writer, assert_same, stored_at
 from drills.mirror_moves import switch
 from support import TOP, apache_kafka
 from support.crash_txn import client
+from support.dev_test import Dev, produce
 from support.mixed_cluster import PASSWORD, jaas
-from support.node import KAFKA, binary
+from support.node import KAFKA, binary, until
+from support.web import tool
 
 OWN_RETENTION = {"mirror.topic.properties.exclude": "retention.ms"}
 
@@ -22,6 +26,36 @@ OWN_RETENTION = {"mirror.topic.properties.exclude": "retention.ms"}
 def test_a_planned_switch_from_kafka_loses_nothing_and_repeats_nothing(tmp_path: Path) -> None:
     with stage_in(tmp_path) as stage:
         switch(stage, KAFKA, commits=10)
+
+
+def test_a_copy_that_is_deleted_and_started_again_between_two_fetches_is_filled(tmp_path: Path) -> None:
+    with closing(Dev(tmp_path)) as east, closing(Dev(tmp_path)) as west:
+        address, link = west.first["bootstrap_servers"], tmp_path / "link.properties"
+        settings = ["mirror.metadata.refresh.interval.ms=100", "mirror.sync.interval.ms=3600000"]
+        link.write_text("\n".join([f"bootstrap.servers={east.first['bootstrap_servers']}", *settings]))
+
+        def mirrors(*options: str | Path) -> str:
+            said = tool("cluster-mirrors", "-b", address, "--mirror", "east", *options)
+            assert said.returncode == 0, said.stderr
+            return said.stdout
+
+        def write_and_await(end: int) -> None:
+            with closing(east.connect()) as connection:
+                assert produce(connection, "t") == {"t": 0}
+            until("the copy has the record", lambda: re.search(rf"\nt +0 +{end} +{end} ", mirrors("--describe")))
+
+        east.do("topic t retention.ms=-1")
+        mirrors("--create", "--mirror-config", link)
+        mirrors("--start", "--topics", "t")
+        write_and_await(1)
+
+        # While the link waits for the source's metadata, it does not notice that the copy is gone.
+        east.do("fail Metadata delay=1h times=1")
+        until("the link waits", lambda: east.hits() == [1])
+        tool("topics", "-b", address, "--delete", "--topic", "t").check_returncode()
+        mirrors("--start", "--topics", "t")
+        east.do("fail none")
+        write_and_await(2)
 
 
 def test_a_link_logs_in_with_scram_over_tls(tmp_path: Path) -> None:

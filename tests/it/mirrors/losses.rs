@@ -9,7 +9,6 @@ use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use vltava_protocol::wire::messages::delete_topics::DeleteTopicsRequest;
 
 use super::*;
 use crate::cluster::{text, vltava};
@@ -333,40 +332,6 @@ fn the_way_back_misses_no_offsets_that_have_no_records() {
     await_end(&east, 2);
     change(&east, Action::Stop);
     assert!(await_phase(&east, Phase::Stopped).mirror.is_in_order);
-}
-
-#[test]
-fn a_copy_that_is_deleted_and_started_again_between_two_fetches_is_filled() {
-    let east = node();
-    let west = Cluster::split(1, 2, &["broker.session.timeout.ms=60000"]);
-    let cordon = ["--entity-type=brokers", "--entity-name=1", "--add-config=cordoned.log.dirs=*"];
-    assert!(west.tool("configs", &[&["--alter"], &cordon[..]].concat(), "").contains("Completed"));
-    create(&east, &[]);
-    write(&east, "first", 2);
-    link(&west, &east);
-    let options = Start { truncate: true, replication_factor: Some(1) };
-    ask(&west, async |it| mirrors::start(it, "other", "t", options).await).expect("a copy");
-    await_end(&west, 2);
-    assert_eq!(west.leaders("t"), [2]);
-
-    // The leader learns of both changes at once.
-    west.pause(2);
-    ask(&west, async |_| {
-        let address = west.bootstrap_without(2);
-        let settings = vltava_client::Settings::default();
-        let mut other = vltava_client::Cluster::new(&address, settings, Duration::from_secs(30));
-        let request = DeleteTopicsRequest {
-            topic_names: vec!["t".to_owned()],
-            timeout_ms: 30_000,
-            ..Default::default()
-        };
-        other.any().await?.send(&request, 5).await?;
-        mirrors::start(&mut other, "other", "t", options).await
-    })
-    .expect("a new copy");
-    west.resume(2);
-    write(&east, "second", 1);
-    await_end(&west, 3);
 }
 
 #[test]
