@@ -16,7 +16,7 @@ from support import TOP, apache_kafka
 from support.crash_txn import client
 from support.dev_test import Dev, produce
 from support.mixed_cluster import PASSWORD, jaas
-from support.node import KAFKA, binary, until
+from support.node import KAFKA, binary, overrides, until
 from support.web import tool
 
 OWN_RETENTION = {"mirror.topic.properties.exclude": "retention.ms"}
@@ -29,7 +29,8 @@ def test_a_planned_switch_from_kafka_loses_nothing_and_repeats_nothing(tmp_path:
 
 
 def test_a_copy_that_is_deleted_and_started_again_between_two_fetches_is_filled(tmp_path: Path) -> None:
-    with closing(Dev(tmp_path)) as east, closing(Dev(tmp_path)) as west:
+    with_sessions = overrides("max.incremental.fetch.session.cache.slots=10")
+    with closing(Dev(tmp_path, *with_sessions)) as east, closing(Dev(tmp_path)) as west:
         address, link = west.first["bootstrap_servers"], tmp_path / "link.properties"
         settings = ["mirror.metadata.refresh.interval.ms=100", "mirror.sync.interval.ms=3600000"]
         link.write_text("\n".join([f"bootstrap.servers={east.first['bootstrap_servers']}", *settings]))
@@ -49,10 +50,12 @@ def test_a_copy_that_is_deleted_and_started_again_between_two_fetches_is_filled(
         mirrors("--start", "--topics", "t")
         write_and_await(1)
 
-        # While the link waits for the source's metadata, it does not notice that the copy is gone.
-        east.do("fail Metadata delay=1h times=1")
-        until("the link waits", lambda: east.hits() == [1])
+        # While the link's two tasks wait for the source's metadata, they do not notice that the copy is gone.
+        east.do("fail Metadata delay=1h times=2")
+        until("the link waits", lambda: east.hits() == [2])
         tool("topics", "-b", address, "--delete", "--topic", "t").check_returncode()
+        # A copy that is created by hand has an id of its own.
+        west.do("topic t")
         mirrors("--start", "--topics", "t")
         east.do("fail none")
         write_and_await(2)
