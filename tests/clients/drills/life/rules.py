@@ -61,6 +61,10 @@ class Allowed(Enum):
     TABLE_MISSES = "lake/tables.md", "Retention or `delete-records` has deleted records before the writer read them."
     UNCERTAIN_LETTER = "develop/queues.md", "Another run is sending the record, or was interrupted while it did so."
     STRAYS = "recover/partitions.md", "The broker does not delete that log, but keeps it as a stray"
+    SET_ASIDE = (
+        "recover/partitions.md",
+        "A replica must remove the records that its new leader lacks, usually after an unclean election.",
+    )
     STAYS_SHORT = "recover/partitions.md", "It keeps its incomplete log, because it may have to lead."
     UNRECORDED_OBJECTS = "run/diskless.md", "A crash leaves a few such objects."
 

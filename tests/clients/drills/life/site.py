@@ -66,6 +66,9 @@ class Site(Nodes):
     def log_dirs(self, node: Member) -> list[Path]:
         return [node.data / str(number) for number in range(self.plan.log_dirs if node.is_broker else 1)]
 
+    def logs_on(self, nodes: Sequence[Member]) -> set[str]:
+        return {log.name for node in nodes for folder in self.log_dirs(node) for log in folder.glob("*-*")}
+
     def write_login(self, name: str, login: str, **more: object) -> Path:
         """Writes the settings of a tool, a link or Java's client."""
         file = self.directory / f"{name}.properties"

@@ -39,6 +39,8 @@ class World:
         self.fault_seconds = 14.0
         #: The rare events in each topic's past, such as `restored` or `mirrored`.
         self.past: defaultdict[str, set[str]] = defaultdict(set)
+        #: The partitions of which all replicas were killed together since the last calm period, such as `plain0-1`.
+        self.without_survivor: set[str] = set()
         #: For each table, the numbers that an erasure has named, and whether it was confirmed.
         self.erased: defaultdict[str, dict[int, bool]] = defaultdict(dict)
         #: The checks that have failed. They would only fail again, each after a long wait.

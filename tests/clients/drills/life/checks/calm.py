@@ -52,6 +52,7 @@ def judge(world: World, with_backup: bool = True) -> None:
         checks["replicas"] = partial(records.check_replicas, world)
         run_all(world, checks)
 
+    status.remove_expected_asides(world)
     # The product's verdict comes last, and must agree with the ledger's.
     for site in (world.main, world.standby):
         status.check_well(world, site)

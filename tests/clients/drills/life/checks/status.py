@@ -1,6 +1,7 @@
 """The product's own verdict, once the ledger has found that all works."""
 
 import json
+import shutil
 from typing import Any
 
 from drills.life.patience import patiently
@@ -13,6 +14,16 @@ def has_cause(world: World, trouble: dict[str, Any]) -> bool:
     """`Allowed.TABLE_MISSES`"""
     shortened = [topic.name for topic in world.plan.topics if "shortened" in world.past[topic.name]]
     return trouble["code"] == "table-differs" and any(name in trouble["why"] for name in shortened)
+
+
+def remove_expected_asides(world: World) -> None:
+    """Without a survivor, no replica can tell that the others have lost nothing (`Allowed.SET_ASIDE`)."""
+    log_dirs = [folder for node in world.main.brokers for folder in world.main.log_dirs(node)]
+    for name in world.without_survivor:
+        for aside in [it for folder in log_dirs for it in folder.glob(f"{name}/aside.*")]:
+            world.journal.write("removes", str(aside))
+            shutil.rmtree(aside, ignore_errors=True)
+    world.without_survivor.clear()
 
 
 def check_well(world: World, site: Site) -> None:

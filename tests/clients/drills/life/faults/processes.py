@@ -45,6 +45,8 @@ def restart(world: World, dice: Random) -> None:
 def kill_several(world: World, dice: Random) -> None:
     """Kills nodes one after the other, so that each may have records that the earlier ones lack."""
     nodes = [node for node in world.mortals() if dice.random() < 0.7]
+    survivors = [node for node in world.main.brokers if node not in nodes]
+    world.without_survivor |= world.main.logs_on(nodes) - world.main.logs_on(survivors)
     for node in dice.sample(nodes, len(nodes)):
         world.main.halt(node, signal.SIGKILL)
         time.sleep(dice.uniform(0, 0.3))
