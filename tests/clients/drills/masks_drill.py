@@ -54,7 +54,7 @@ def check_kafka_stays_out(site: MaskedSite) -> None:
     kafka.format(program=KAFKA, cluster_id=site.cluster_id)
     try:
         kafka.start(program=KAFKA)
-        until("Kafka is refused", lambda: "would not protect those fields" in site.log(1), 300)
+        until("Kafka is refused", lambda: "masks no fields" in site.log(1), 300)
     finally:
         kafka.end()
 

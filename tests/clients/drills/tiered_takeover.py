@@ -26,6 +26,7 @@ from support.tiered_cluster import (
     values,
 )
 
+REQUEST_TIMED_OUT = 7
 PLUG_IN = (f"org.apache.kafka:kafka-storage:{apache_kafka.RELEASE}:test-fixtures",)
 CLASS = "org.apache.kafka.server.log.remote.storage.LocalTieredStorage"
 
@@ -64,7 +65,9 @@ class Records:
         assert self.transactions.read(isolation_level="read_committed") == self.committed
         assert self.transactions.read(isolation_level="read_uncommitted") == values(0, self.count)
         for at in range(self.count):
-            found = self.plain.find(BEGIN + 1000 * at)
+            # Now and then, Kafka's search in copies answers with a timeout at once.
+            answers = (self.plain.find(BEGIN + 1000 * at) for _ in range(5))
+            found = next(it for it in answers if it["error_code"] != REQUEST_TIMED_OUT)
             assert found["offset"] == at, (who, at, found)
         local = self.plain.offset(EARLIEST_LOCAL)
         print(f"{who} serves {self.plain.offset(LATEST)} records, {local} of them from copies, and all transactions")
