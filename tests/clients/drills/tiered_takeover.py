@@ -65,9 +65,11 @@ class Records:
         assert self.transactions.read(isolation_level="read_committed") == self.committed
         assert self.transactions.read(isolation_level="read_uncommitted") == values(0, self.count)
         for at in range(self.count):
-            # Now and then, Kafka's search in copies answers with a timeout at once.
-            answers = (self.plain.find(BEGIN + 1000 * at) for _ in range(5))
-            found = next(it for it in answers if it["error_code"] != REQUEST_TIMED_OUT)
+            # Now and then, Kafka's search in copies answers with a timeout at once. Vltava gets no second try.
+            for _ in range(5 if who.startswith("Kafka") else 1):
+                found = self.plain.find(BEGIN + 1000 * at)
+                if found["error_code"] != REQUEST_TIMED_OUT:
+                    break
             assert found["offset"] == at, (who, at, found)
         local = self.plain.offset(EARLIEST_LOCAL)
         print(f"{who} serves {self.plain.offset(LATEST)} records, {local} of them from copies, and all transactions")
