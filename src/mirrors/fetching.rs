@@ -619,7 +619,7 @@ impl Fetcher {
         // After a failover no source says again where the log starts, so a crash must not lose that.
         if let Some(logs) = &context.logs {
             for replica in unstored.values() {
-                // A full disk must not hold the mirror up. The upkeep stores the start when there is room.
+                // A full disk must not hold the mirror up. The upkeep tries again, and a stop waits for that.
                 let _ = replica.store_start(logs).await;
             }
         }

@@ -11,6 +11,7 @@ use vltava_protocol::mirrors::switch::{EPOCH_JUMP, Stage, Switch};
 use vltava_requests::api::context::Context;
 
 const DELETING: &str = "Waiting until the replicas have deleted what the source has deleted.";
+const UNSTORED: &str = "Waiting until the disk takes the log's new start. It may be full.";
 
 /// Checks that a partition can take over in `switch`, and notes that in its progress. Its leader
 /// epoch must be far above the source's, and it must have the source's first records.
@@ -26,10 +27,12 @@ pub(super) async fn check_for_switch(
     if switch.stage == Stage::Awaiting && masked::needs_consent(context, led) {
         return Err(Halt::Problem(masked::NEEDS_CONSENT.to_owned()));
     }
-    if switch.stage == Stage::Awaiting && is_deleting(context, led, start) {
+    if switch.stage == Stage::Awaiting
+        && let Some(reason) = unfinished_deletion(context, led, start).await
+    {
         let mut progress = led.progress.lock();
         progress.checked_for = None;
-        progress.problem = Some(DELETING.to_owned());
+        progress.problem = Some(reason.to_owned());
         return Ok(());
     }
     if switch.stage == Stage::Awaiting && led.progress.lock().checked_for != checked {
@@ -56,8 +59,8 @@ pub(super) async fn check_for_stop(
     if masked::needs_consent(context, &job.led) {
         return Ok(masked::NEEDS_CONSENT);
     }
-    if is_deleting(context, &job.led, start) {
-        return Ok(DELETING);
+    if let Some(reason) = unfinished_deletion(context, &job.led, start).await {
+        return Ok(reason);
     }
     let expired = start.verify(context, connection, job).await?;
     let offering = job.led.with_log(move |led, log| match (obstacle(log), led.stop(log)) {
@@ -70,11 +73,19 @@ pub(super) async fn check_for_stop(
     offering.await
 }
 
-/// Whether this leader, or a follower that could take its place, would still serve records that the
-/// mirror is to delete. Once the mirror has stopped, no source tells them to.
-fn is_deleting(context: &Context, led: &LedPartition, start: &Start) -> bool {
+/// The reason why records that the mirror is to delete could still be served: by this leader, also
+/// after a crash, or by a follower that takes its place. Once the mirror has stopped, no source tells
+/// them to delete.
+async fn unfinished_deletion(
+    context: &Context,
+    led: &LedPartition,
+    start: &Start,
+) -> Option<&'static str> {
     let is_pending = start.is_pending(led) && !context.partitions.deletions().is_paused();
-    is_pending || led.replica.successor_may_have_deleted_records()
+    if is_pending || led.replica.successor_may_have_deleted_records() {
+        return Some(DELETING);
+    }
+    led.replica.store_start(context.logs.as_ref()?).await.is_err().then_some(UNSTORED)
 }
 
 /// The reason why a log that has all records of the source cannot stop gracefully yet.

@@ -127,6 +127,13 @@ fn await_failure(cluster: &Cluster, reason: &str) {
     assert!(why.contains(reason), "{why}");
 }
 
+fn await_wait_of_stop(cluster: &Cluster, reason: &str) {
+    await_state(cluster, "the stop waits", |it| {
+        assert_ne!(it.mirror.phase, Phase::Stopped);
+        it.partitions[0].problem.as_ref().is_some_and(|why| why.contains(reason))
+    });
+}
+
 fn pause(cluster: &Cluster) {
     change(cluster, Action::Pause);
     await_phase(cluster, Phase::Paused);
@@ -311,6 +318,55 @@ fn records_that_the_source_has_deleted_do_not_return_with_a_crash_after_a_failov
     west.start(1);
     until("the log is open", || span(&west)[1] == 2);
     assert_eq!(span(&west), [1, 2]);
+}
+
+#[test]
+fn a_stop_waits_until_the_disk_has_taken_the_start() {
+    let east = node();
+    // The periodic checkpoint would take the directory offline for this test's kind of error.
+    let rare = "log.flush.start.offset.checkpoint.interval.ms=3600000";
+    let mut west = Cluster::combined(1, &["offsets.topic.replication.factor=1", rare]);
+    create(&east, &[]);
+    write_batch(&east, &["secret", "kept"]);
+    connect(&west, &east, &[]);
+    until("the mirror starts", || start(&west, false).is_ok());
+    await_end(&west, 2);
+    let obstacle = west.dir(1).join("data/log-start-offset-checkpoint.tmp");
+    until("no checkpoint can be written", || std::fs::create_dir(&obstacle).is_ok());
+    delete_before(&east, 1);
+    until("the mirror follows", || span(&west) == [1, 2]);
+
+    change(&west, Action::Stop);
+    await_wait_of_stop(&west, "disk");
+    std::fs::remove_dir(&obstacle).expect("the obstacle goes");
+    await_phase(&west, Phase::Stopped);
+
+    west.kill(1);
+    west.start(1);
+    until("the log is open", || span(&west)[1] == 2);
+    assert_eq!(span(&west), [1, 2]);
+}
+
+#[test]
+fn a_stop_waits_until_the_followers_in_sync_have_deleted_too() {
+    let east = node();
+    let patient = ["broker.session.timeout.ms=20000", "replica.lag.time.max.ms=20000"];
+    let mut west = Cluster::split(1, 2, &patient);
+    create(&east, &[]);
+    write_batch(&east, &["secret", "kept"]);
+    link(&west, &east);
+    let options = Start { replication_factor: Some(2), ..Start::default() };
+    ask(&west, async |it| mirrors::start(it, "other", "t", options).await).expect("a copy");
+    await_end(&west, 2);
+    until("the records are committed", || span(&west) == [0, 2]);
+
+    let follower = 3 - west.leaders("t")[0];
+    west.kill(follower);
+    delete_before(&east, 1);
+    change(&west, Action::Stop);
+    await_wait_of_stop(&west, "replicas have deleted");
+    west.start(follower);
+    await_phase(&west, Phase::Stopped);
 }
 
 #[test]
