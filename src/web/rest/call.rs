@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::str::FromStr;
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -138,8 +138,8 @@ impl Answer {
         Self { status, content: Content::Whole(body), media_type: None, sent: None }
     }
 
-    pub(super) fn json(status: u16, body: &Value) -> Self {
-        Self::new(status, body.to_string().into_bytes())
+    pub(super) fn json(status: u16, body: &impl Serialize) -> Self {
+        Self::new(status, serde_json::to_vec(body).expect("the keys of an answer are strings"))
     }
 
     /// An empty response, for a call that returns no content.

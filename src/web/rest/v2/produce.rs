@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -14,7 +14,7 @@ use crate::rest::failure::Failure;
 use crate::rest::payload::{Embedded, Encoder, EncodingMemory};
 use crate::rest::producer::{Outgoing, Target, Written};
 use vltava_network::http::Job;
-use vltava_protocol::types::{Millis, PartitionId};
+use vltava_protocol::types::{Millis, Offset, PartitionId};
 use vltava_schemas::catalog::{Choice, Naming, Part};
 
 #[derive(Deserialize)]
@@ -34,6 +34,22 @@ struct Record {
     key: Option<Box<RawValue>>,
     value: Option<Box<RawValue>>,
     partition: Option<PartitionId>,
+}
+
+#[derive(Serialize)]
+struct Response {
+    offsets: Vec<Outcome>,
+    key_schema_id: Option<i32>,
+    value_schema_id: Option<i32>,
+}
+
+/// The place of one record, or its error.
+#[derive(Default, Serialize)]
+struct Outcome {
+    partition: Option<PartitionId>,
+    offset: Option<Offset>,
+    error_code: Option<u32>,
+    error: Option<String>,
 }
 
 /// Encodes and writes the records of a call, and answers with the offset or the error of each.
@@ -86,16 +102,17 @@ pub(super) async fn produce(
         .any(|outcome| outcome.as_ref().is_err_and(|failure| failure.code == Failure::DENIED));
     let offsets = outcomes.into_iter().map(|outcome| match outcome {
         Ok(Written { partition, offset, .. }) => {
-            json!({"partition": partition, "offset": offset, "error_code": null, "error": null})
+            Outcome { partition: Some(partition), offset: Some(offset), ..Outcome::default() }
         }
         Err(Failure { code, message }) => {
             // A record's error is 40301 (denied), 50003 (retriable) or 50002 (any other error of
             // Kafka).
             let code = if matches!(code, Failure::DENIED | 50003) { code } else { 50002 };
-            json!({"partition": null, "offset": null, "error_code": code, "error": message})
+            Outcome { error_code: Some(code), error: Some(message), ..Outcome::default() }
         }
     });
-    let answer = json!({"offsets": offsets.collect::<Vec<_>>(), "key_schema_id": key_id, "value_schema_id": value_id});
+    let answer =
+        Response { offsets: offsets.collect(), key_schema_id: key_id, value_schema_id: value_id };
     Ok(Answer::json(if is_denied { 403 } else { 200 }, &answer))
 }
 

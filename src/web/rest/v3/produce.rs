@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use base64::Engine;
 use bytes::{Buf, Bytes};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
@@ -29,7 +29,7 @@ use crate::rest::producer::{Outgoing, Target, Written};
 use crate::rest::time::{self, Time};
 use crate::rest::{CALL_MAX, Shared};
 use vltava_network::http::{Job, Reservation, Share, Upload, check_start, make_room};
-use vltava_protocol::types::{Millis, PartitionId};
+use vltava_protocol::types::{Millis, Offset, PartitionId};
 use vltava_requests::api::schemas::Caller;
 use vltava_runtime::task;
 use vltava_schemas::catalog::{Choice, HELD_BYTES_MAX, Naming, Part};
@@ -85,6 +85,42 @@ struct Batch {
     entries: BoundedList<Record>,
 }
 
+/// The answer for a record that is written.
+#[derive(Clone, Serialize)]
+struct Receipt<'a> {
+    cluster_id: &'a str,
+    topic_name: &'a str,
+    partition_id: PartitionId,
+    offset: Offset,
+    timestamp: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<Described>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Described>,
+    /// The id of the entry; only in a batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    /// 200; only in a stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error_code: Option<u16>,
+}
+
+/// What an answer says about a key or a value.
+#[derive(Clone, Serialize)]
+struct Described {
+    r#type: &'static str,
+    size: usize,
+    #[serde(flatten)]
+    schema: Option<UsedSchema>,
+}
+
+#[derive(Clone, Serialize)]
+struct UsedSchema {
+    subject: String,
+    schema_id: i32,
+    schema_version: Option<i64>,
+}
+
 /// Writes a batch of records, and answers with the successes and the failures by their entries'
 /// ids.
 pub(super) async fn batch(call: &Call<'_>, topic: &str) -> Result<Answer, Failure> {
@@ -107,12 +143,14 @@ pub(super) async fn batch(call: &Call<'_>, topic: &str) -> Result<Answer, Failur
     let outcomes =
         write(call.shared, call.caller, topic, records.into_iter().map(Ok).collect()).await?;
     for (id, outcome) in ids.into_iter().zip(outcomes) {
-        let (list, mut entry) = match outcome {
-            Ok(entry) => (&mut successes, entry),
-            Err(failure) => (&mut failures, failure.to_json()),
-        };
-        entry["id"] = id.into();
-        list.push(entry);
+        match outcome {
+            Ok(receipt) => successes.push(Receipt { id: Some(id), ..receipt }),
+            Err(failure) => {
+                let mut entry = failure.to_json();
+                entry["id"] = id.into();
+                failures.push(entry);
+            }
+        }
     }
     Ok(Answer::json(207, &json!({"successes": successes, "failures": failures})))
 }
@@ -154,10 +192,9 @@ pub(in crate::rest) async fn stream(
     Ok(Answer::streamed(answer))
 }
 
-/// The answer for a record that is written.
-fn success(mut written: Value) -> Value {
-    written["error_code"] = 200.into();
-    written
+/// The answer for a record of a stream that is written.
+fn success(receipt: Receipt<'_>) -> Receipt<'_> {
+    Receipt { error_code: Some(200), ..receipt }
 }
 
 /// A request body that is a sequence of records in JSON.
@@ -204,11 +241,15 @@ impl Stream {
             let written = self.write(&mut group).await;
             let outcomes = written.unwrap_or_else(|failure| vec![Err(failure); count]);
             let final_error = group.end.clone().and_then(Result::err).map(Err);
-            let lines = outcomes.into_iter().chain(final_error).map(|outcome| match outcome {
-                Ok(written) => format!("{}\r\n", success(written)),
-                Err(failure) => format!("{}\r\n", failure.to_json()),
-            });
-            let text: String = lines.collect();
+            let mut text = Vec::new();
+            for outcome in outcomes.into_iter().chain(final_error) {
+                match outcome {
+                    Ok(receipt) => serde_json::to_writer(&mut text, &success(receipt)),
+                    Err(failure) => serde_json::to_writer(&mut text, &failure.to_json()),
+                }
+                .expect("the keys of an answer are strings");
+                text.extend(b"\r\n");
+            }
             let has_ended = group.end.is_some();
             drop(group);
 
@@ -219,7 +260,7 @@ impl Stream {
             }
             ahead += text.len();
             let has_room = ahead <= AHEAD_BYTES_MAX && room.try_grow_to(ahead);
-            if !text.is_empty() && pieces.send(text.into_bytes()).await.is_err() {
+            if !text.is_empty() && pieces.send(text).await.is_err() {
                 return;
             }
             if has_ended || !has_room {
@@ -238,7 +279,7 @@ impl Stream {
     }
 
     /// Writes the records of a group if the login is still valid. Otherwise they fail, and the stream ends.
-    async fn write(&self, group: &mut Group) -> Result<Vec<Result<Value, Failure>>, Failure> {
+    async fn write(&self, group: &mut Group) -> Result<Vec<Result<Receipt<'_>, Failure>>, Failure> {
         if let Err(refusal) = self.shared.access.check_login(&self.login, self.caller.address).await
         {
             group.end = Some(Ok(()));
@@ -327,12 +368,12 @@ impl Stream {
 
 /// Encodes and writes records, and returns the answer for each, in order. An entry of `records`
 /// that could not be parsed keeps its failure.
-async fn write(
-    shared: &Shared,
+async fn write<'a>(
+    shared: &'a Shared,
     caller: &Caller,
-    topic: &str,
+    topic: &'a str,
     records: Vec<Result<Record, Failure>>,
-) -> Result<Vec<Result<Value, Failure>>, Failure> {
+) -> Result<Vec<Result<Receipt<'a>, Failure>>, Failure> {
     // If no record could be parsed, the cluster is not needed.
     if records.iter().all(Result::is_err) {
         return Ok(records.into_iter().filter_map(Result::err).map(Err).collect());
@@ -360,26 +401,26 @@ async fn write(
     let mut outcomes = producer.send(cluster, &target, &outgoing).await.into_iter();
 
     let answers = descriptions.into_iter().map(|parts| {
-        let parts = parts?;
+        let [key, value] = parts?;
         let Written { partition, offset, timestamp } =
             outcomes.next().expect("each record has an outcome")?;
-        let mut answer = json!({
-            "cluster_id": shared.registry.cluster_id(),
-            "topic_name": topic,
-            "partition_id": partition,
-            "offset": offset,
-            "timestamp": time::text(timestamp),
-        });
-        for (part, described) in parts {
-            answer[part.name()] = described;
-        }
-        Ok(answer)
+        Ok(Receipt {
+            cluster_id: shared.registry.cluster_id(),
+            topic_name: topic,
+            partition_id: partition,
+            offset,
+            timestamp: time::text(timestamp),
+            key,
+            value,
+            id: None,
+            error_code: None,
+        })
     });
     Ok(answers.collect())
 }
 
 /// The record to write, and the descriptions of its key and value for the answer.
-type Encoded = (Outgoing, Vec<(Part, Value)>);
+type Encoded = (Outgoing, [Option<Described>; 2]);
 
 /// Encodes records in several runs. Each run first fetches the schemas of its records, and ends
 /// when these take `HELD_BYTES_MAX`, so that not all schemas are in memory at once. The returned
@@ -527,20 +568,19 @@ fn encode(
 
     // `bytes` and `encoders` have the key's entry first, and the value's second.
     let mut bytes = [None, None];
-    let mut described = Vec::new();
+    let mut described = [None, None];
     for (index, (part, data)) in
         [(Part::Key, record.key), (Part::Value, record.value)].into_iter().enumerate()
     {
         let (Some(encoder), Some(data)) = (&encoders[index], data) else { continue };
         bytes[index] = encoder.encode(part, data.data.as_deref(), memory)?;
         let size = bytes[index].as_ref().map_or(0, Vec::len);
-        let mut about = json!({"type": encoder.form().name(), "size": size});
-        if let Some(writer) = encoder.writer() {
-            about["subject"] = writer.subject.as_str().into();
-            about["schema_id"] = writer.id.into();
-            about["schema_version"] = writer.version.into();
-        }
-        described.push((part, about));
+        let schema = encoder.writer().map(|writer| UsedSchema {
+            subject: writer.subject.clone(),
+            schema_id: writer.id,
+            schema_version: writer.version,
+        });
+        described[index] = Some(Described { r#type: encoder.form().name(), size, schema });
     }
 
     let [key, value] = bytes;

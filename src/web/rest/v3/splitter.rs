@@ -19,33 +19,33 @@ impl Splitter {
     /// object. Returns `None` if `piece` ends first. After an error the stream cannot go on,
     /// because the start of the next object is unknown.
     pub(super) fn take(&mut self, piece: &mut &[u8]) -> Result<Option<Vec<u8>>, Failure> {
-        while let Some((&byte, rest)) = piece.split_first() {
-            *piece = rest;
+        if self.depth == 0 {
             // Between objects, only white space and the bytes of a byte order mark may occur.
-            if self.depth == 0 && byte != b'{' {
-                if byte.is_ascii_whitespace() || BOM.contains(&byte) {
-                    continue;
-                }
+            let is_space = |byte: &&u8| byte.is_ascii_whitespace() || BOM.contains(byte);
+            *piece = &piece[piece.iter().take_while(is_space).count()..];
+            if piece.first().is_some_and(|byte| *byte != b'{') {
                 return Err(Failure::wrong(
                     "The body must be objects in JSON, one after the other, without commas.",
                 ));
             }
-            if self.open.len() >= BODY_BYTES_MAX {
-                return Err(too_long());
-            }
+        }
 
-            // `open` collects the current object. Count the braces, except those within strings.
-            self.open.push(byte);
+        // Count the braces, except those within strings.
+        let last = piece.iter().position(|&byte| {
             match (self.quoting.covers(byte), byte) {
                 (false, b'{') => self.depth += 1,
                 (false, b'}') => self.depth -= 1,
                 _ => {}
             }
-            if self.depth == 0 {
-                return Ok(Some(std::mem::take(&mut self.open)));
-            }
+            self.depth == 0
+        });
+        let (taken, rest) = piece.split_at(last.map_or(piece.len(), |last| last + 1));
+        *piece = rest;
+        if self.open.len() + taken.len() > BODY_BYTES_MAX {
+            return Err(too_long());
         }
-        Ok(None)
+        self.open.extend_from_slice(taken);
+        Ok(last.map(|_| std::mem::take(&mut self.open)))
     }
 
     /// The bytes received so far of the incomplete JSON object.
