@@ -105,7 +105,7 @@ async fn decode(
         match readers.learn(catalog, (topic, Part::Key), frame.id).await {
             Ok(()) if !heavy.is_cut() => {
                 let key = readers.decode((topic, Part::Key), header, &heavy.key, Style::Readable);
-                *meaning = key.ok().map(|key| key.value.to_string());
+                *meaning = key.ok().map(|key| key.value);
             }
             Err(refusal) if refusal.status == 0 => {
                 complain(&format!("Keys are not decoded: {}\n", refusal.message));

@@ -3,7 +3,10 @@
 //! Read this file first, then `framing` (how a record names its schema) and `limits`. Each format has a folder with a
 //! parser, a printer, a comparer and a codec. Avro and JSON Schema share `document` (JSON as Java reads and prints it),
 //! `comparison` (the walk over two schemas), `decimal` and `mismatch`. `spelling` keeps the digits of numbers in
-//! records. `masking` hides tagged fields, and `typed` reads records for the columns of a table.
+//! records.
+//!
+//! A format has one reader of records. It writes JSON to a `printer`, or gives the cells for the columns of a table
+//! (`typed`). Its encoder takes the JSON of `given`. `masking` hides tagged fields.
 //!
 //! Invariants:
 //! * No input or output, and no clock. A reference is resolved only among the texts that the caller passes in.
@@ -24,12 +27,15 @@ mod comparison;
 mod decimal;
 mod document;
 pub mod framing;
+mod given;
 mod json;
 mod limits;
 pub mod masking;
 mod mismatch;
+mod printer;
 mod protobuf;
 mod record_names;
+mod repeats;
 mod sample;
 mod spelling;
 #[cfg(test)]
@@ -40,11 +46,14 @@ mod weight;
 use serde_json::Value;
 
 use avro::AvroSchema;
+use given::Given;
+pub use given::Name;
 use json::JsonSchema;
 pub use limits::TEXT_BYTES_MAX;
+pub use printer::Extent;
+use printer::Style;
 use protobuf::ProtobufSchema;
 pub use record_names::RecordNames;
-pub use spelling::JsonText;
 use spelling::Rounded;
 pub(crate) use spelling::indented;
 pub use weight::{Quoting, values_in, weight};
@@ -364,21 +373,32 @@ impl Schema {
         }
     }
 
-    /// A payload without its prefix as JSON, in the form of Confluent's REST proxy and console consumers.
-    pub(crate) fn decode(&self, indexes: &[i32], payload: &[u8]) -> Result<Value, SchemaError> {
-        match &self.0 {
-            Parsed::Avro(schema) => schema.decode(payload),
-            Parsed::Protobuf(schema) => schema.decode(indexes, payload),
-            Parsed::Json(schema) => schema.decode(payload),
-        }
+    /// The `extent` of a payload without its prefix, as compact JSON. [`Style::Exact`] is the form of Confluent's REST
+    /// proxy and console consumers.
+    pub fn print(
+        &self,
+        indexes: &[i32],
+        payload: &[u8],
+        style: Style,
+        extent: Extent<'_>,
+    ) -> Result<String, SchemaError> {
+        let capacity = if extent == Extent::Whole { 2 * payload.len() } else { 64 };
+        printer::print(extent, capacity, |out| match &self.0 {
+            Parsed::Avro(schema) => schema.print_record(payload, style, out),
+            Parsed::Protobuf(schema) => schema.print_record(indexes, payload, out),
+            // Nothing is validated: people must be able to see an invalid record.
+            Parsed::Json(_) => document::print_payload(payload, out),
+        })
     }
 
     /// A payload as JSON for people: Avro's unions have no wrapper, and its logical types are dates and decimals.
     pub fn decode_readable(&self, indexes: &[i32], payload: &[u8]) -> Result<Value, SchemaError> {
-        match &self.0 {
-            Parsed::Avro(schema) => schema.decode_readable(payload),
-            _ => self.decode(indexes, payload),
-        }
+        parsed(&self.print(indexes, payload, Style::Readable, Extent::Whole)?)
+    }
+
+    #[cfg(test)]
+    fn decode(&self, indexes: &[i32], payload: &[u8]) -> Result<Value, SchemaError> {
+        parsed(&self.print(indexes, payload, Style::Exact, Extent::Whole)?)
     }
 
     /// Appends the payload of a value, without a prefix. After an error `out` is as it was.
@@ -390,12 +410,17 @@ impl Schema {
     ) -> Result<(), SchemaError> {
         let start = out.len();
         let result = match &self.0 {
-            Parsed::Avro(schema) => schema.encode(value, &Rounded::new(), out),
-            Parsed::Protobuf(schema) => schema.encode(indexes, value, out),
+            Parsed::Avro(schema) => schema.encode(&Given::from(value), &Rounded::new(), out),
+            Parsed::Protobuf(schema) => schema.encode(indexes, &Given::from(value), out),
             Parsed::Json(schema) => schema.encode(value, out),
         };
         result.inspect_err(|_| out.truncate(start))
     }
+}
+
+/// The value of a printed record.
+fn parsed(json: &str) -> Result<Value, SchemaError> {
+    serde_json::from_str(json).map_err(|error| SchemaError::invalid(error.to_string()))
 }
 
 // Schemas are shared between the threads of connections.

@@ -37,7 +37,7 @@ pub(super) fn check_texts(
 }
 
 /// The memory that a decoded payload may still take. A few bytes can announce a billion empty values.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Budget(usize);
 
 impl Budget {
@@ -47,10 +47,14 @@ impl Budget {
     }
 
     /// Counts memory: 64 bytes for a value, and the length of its text.
+    #[inline]
     pub(super) fn spend(&mut self, bytes: usize) -> Result<(), SchemaError> {
-        self.0 = self.0.checked_sub(bytes).ok_or_else(|| {
-            SchemaError::too_large("the record would take too much memory as JSON")
-        })?;
+        self.0 = self.0.checked_sub(bytes).ok_or_else(too_much_memory)?;
         Ok(())
     }
+}
+
+#[cold]
+fn too_much_memory() -> SchemaError {
+    SchemaError::too_large("the record would take too much memory as JSON")
 }

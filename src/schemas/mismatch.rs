@@ -1,5 +1,8 @@
 //! The error for a value that does not fit its schema, with the place in the value.
 
+use serde_json::Value;
+
+use crate::given::Given;
 use crate::{ErrorKind, SchemaError};
 
 /// A mismatch between a value and its schema. Boxed, because recursive functions return it and their frames must stay
@@ -62,16 +65,11 @@ pub(super) fn short(text: &str) -> &str {
     text.char_indices().nth(300).map_or(text, |(end, _)| &text[..end])
 }
 
-/// Names a value in a message. Its content is left out: it may be large, or private.
-pub(super) fn kind_of(value: &serde_json::Value) -> &'static str {
-    use serde_json::Value;
+/// Names a value in a message, as [`Given::kind`] does.
+pub(super) fn kind_of(value: &Value) -> &'static str {
     match value {
-        Value::Null => "null",
-        Value::Bool(_) => "a boolean",
-        Value::Number(number) if number.is_f64() => "a number with a fraction",
-        Value::Number(_) => "an integer",
-        Value::String(_) => "a string",
-        Value::Array(_) => "an array",
-        Value::Object(_) => "an object",
+        Value::Array(_) => Given::Array(Vec::new()).kind(),
+        Value::Object(_) => Given::Object(Vec::new()).kind(),
+        scalar => Given::from(scalar).kind(),
     }
 }

@@ -51,9 +51,7 @@ mod tests {
                 ["id", "day", "tags", "next"].iter().all(|it| !sample[it].is_null()),
                 "{sample}"
             );
-            schema
-                .encode_text(&[0], &sample, sample.to_string().as_bytes(), &mut Vec::new())
-                .unwrap();
+            schema.encode_text(&[0], sample.to_string().as_bytes(), &mut Vec::new()).unwrap();
         }
     }
 

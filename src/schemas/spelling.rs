@@ -1,12 +1,14 @@
 //! Texts of JSON whose numbers keep their digits. A `Value` rounds all that do not fit into 64 bits.
 
 use std::collections::HashSet;
-use std::fmt;
 
 use serde_json::Value;
 
+use crate::avro::AvroSchema;
 use crate::decimal::Decimal;
 use crate::document::{Fractions, Json, read_payload};
+use crate::given::Given;
+use crate::printer::{Extent, Style};
 use crate::{Parsed, Schema, SchemaError};
 
 /// The number of digits that a double always preserves.
@@ -15,46 +17,23 @@ const KEPT_DIGITS: usize = 15;
 /// The bit patterns of the doubles to which longer numbers of a text were rounded.
 pub(super) type Rounded = HashSet<u64>;
 
-/// A decoded record as compact JSON.
-#[derive(Debug, PartialEq, Eq)]
-pub struct JsonText(String);
-
-impl fmt::Display for JsonText {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
 impl Schema {
-    /// Decodes a payload to JSON text, as [`Self::decode`] does or in the human-readable form.
-    pub(crate) fn decode_text(
-        &self,
-        indexes: &[i32],
-        payload: &[u8],
-        is_readable: bool,
-    ) -> Result<JsonText, SchemaError> {
-        Ok(JsonText(match &self.0 {
-            Parsed::Json(_) => read_payload(payload)?.print(Fractions::Spelled),
-            _ if is_readable => self.decode_readable(indexes, payload)?.to_string(),
-            _ => self.decode(indexes, payload)?.to_string(),
-        }))
-    }
-
-    /// Appends the payload of `value`, which was read from `text`.
+    /// Appends the payload of a value, which `text` has as JSON.
     pub(crate) fn encode_text(
         &self,
         indexes: &[i32],
-        value: &Value,
         text: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<(), SchemaError> {
+        let no_json = |error| SchemaError::invalid(format!("this is not JSON: {error}"));
+        let given = || serde_json::from_slice::<Given<'_>>(text).map_err(no_json);
         match &self.0 {
-            Parsed::Avro(schema) => schema.encode(value, &rounded_in(text)?, out),
-            Parsed::Protobuf(_) => self.encode(indexes, value, out),
+            Parsed::Avro(schema) => schema.encode(&given()?, &rounded_in(schema, text)?, out),
+            Parsed::Protobuf(schema) => schema.encode(indexes, &given()?, out),
             Parsed::Json(schema) => {
-                schema.validate(value)?;
+                schema.validate(&serde_json::from_slice::<Value>(text).map_err(no_json)?)?;
                 // Reprints the JSON, so that a repeated key keeps only the value that was validated.
-                out.extend(read_payload(text)?.print(Fractions::Spelled).into_bytes());
+                out.extend(self.print(indexes, text, Style::Exact, Extent::Whole)?.into_bytes());
                 Ok(())
             }
         }
@@ -116,11 +95,11 @@ fn is_short_fraction(text: &str) -> bool {
 }
 
 /// Finds the numbers in a JSON text that have too many digits for a double. The text is parsed only
-/// if it has a run of digits that is long enough.
-fn rounded_in(text: &[u8]) -> Result<Rounded, SchemaError> {
+/// if the schema has a decimal, and the text a run of digits that is long enough.
+fn rounded_in(schema: &AvroSchema, text: &[u8]) -> Result<Rounded, SchemaError> {
     let mut rounded = Rounded::new();
     let mut runs = text.split(|byte| !matches!(byte, b'0'..=b'9' | b'.'));
-    if runs.any(|run| run.len() > KEPT_DIGITS) {
+    if schema.has_decimal() && runs.any(|run| run.len() > KEPT_DIGITS) {
         add_rounded(&read_payload(text)?, &mut rounded);
     }
     Ok(rounded)
@@ -155,10 +134,9 @@ mod tests {
     /// Encodes a JSON record with the schema, and decodes it again.
     fn stored(format: Format, schema: &str, text: &str) -> Result<String, SchemaError> {
         let schema = Schema::parse(format, schema, &[], Strictness::Strict)?;
-        let value = serde_json::from_str::<Value>(text).unwrap();
         let mut bytes = Vec::new();
-        schema.encode_text(&[], &value, text.as_bytes(), &mut bytes)?;
-        Ok(schema.decode_text(&[], &bytes, true)?.to_string())
+        schema.encode_text(&[], text.as_bytes(), &mut bytes)?;
+        schema.print(&[], &bytes, Style::Readable, Extent::Whole)
     }
 
     #[test]

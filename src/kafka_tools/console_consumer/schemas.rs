@@ -177,12 +177,11 @@ impl Decoding {
             ))
         })?;
 
-        let mut print =
-            |text: Option<String>| out.extend(text.as_ref().map_or(null, String::as_bytes));
-        print(decoded.as_ref().map(|decoded| decoded.value.to_string()));
+        out.extend(decoded.as_ref().map_or(null, |decoded| decoded.value.as_bytes()));
         if let Some(separator) = &self.id_separator {
-            print(Some(separator.clone()));
-            print(decoded.map(|decoded| id_text(decoded.id)));
+            out.extend(separator.as_bytes());
+            let id = decoded.map(|decoded| id_text(decoded.id));
+            out.extend(id.as_ref().map_or(null, String::as_bytes));
         }
         Ok(())
     }

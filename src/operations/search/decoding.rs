@@ -122,6 +122,6 @@ impl<'a, S: Source> Decoder<'a, S> {
         let decoding =
             move || readers.decode((&topic, part), header.as_deref(), &data, Style::Readable);
         let decoded = self.catalog.source.compute(decoding).await.ok()?.ok()?;
-        Some(shorten(decoded.value.to_string().as_bytes()))
+        Some(shorten(decoded.value.as_bytes()))
     }
 }

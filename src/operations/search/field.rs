@@ -1,11 +1,17 @@
 //! Finds a text in bytes, and a field with a given path and value in JSON. Pure.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::LazyLock;
 
 use regex::bytes::{Captures, Regex, RegexBuilder};
+use serde::Deserializer as _;
+use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
+use smallvec::SmallVec;
+
+use vltava_schemas::catalog::Style;
+use vltava_schemas::{Extent, Name};
 
 /// The longest text, the longest path, and the longest value. A longer one can make a search very slow.
 const TEXT_BYTES_MAX: usize = 1_000;
@@ -97,38 +103,43 @@ impl Field {
         })
     }
 
-    /// Whether a record with a schema has the field with its value. `readable` is the record as the
-    /// console shows it. `exact` decodes it to the JSON that the tools print, in which Avro wraps
-    /// the value of a union, and a time is a number. People copy their search from either form.
-    pub(super) fn is_in_decoded(
+    /// Whether a record with a schema has the field with its value. `decode` gives a part of the
+    /// record as JSON. The readable style is what the console shows. The exact one is what the tools
+    /// print, in which Avro wraps the value of a union, and a time is a number. People copy their
+    /// search from either.
+    pub(super) fn is_in_decoded<E>(
         &self,
-        readable: &str,
-        exact: impl FnOnce() -> Option<String>,
-    ) -> bool {
-        if self.is_in(readable.as_bytes()) {
-            return true;
-        }
-
-        // The exact form of a readable field must not be searched for a text, which could match the
-        // wrapper of a union, or the bytes of a decimal.
-        let has_path = is_at(readable, Some(&self.path), &Wanted::Any, DEPTH_MAX);
-        // Protobuf's JSON has `orderId` for the field that its schema calls `order_id`.
-        if !has_path && is_at(readable, Some(&camel_case(&self.path)), &self.value, DEPTH_MAX) {
-            return true;
-        }
-        let number = self.number.map(Wanted::Number);
-        let wanted = match &number {
-            _ if !has_path => &self.value,
-            Some(number) => number,
-            None => return false,
+        decode: impl Fn(Style, Extent<'_>) -> Result<String, E>,
+    ) -> Result<bool, E> {
+        let look = |style, path: &str, wanted: &Wanted| {
+            let json = decode(style, Extent::Along(path))?;
+            Ok(look_at(&json, Extent::Along(path), wanted, DEPTH_MAX))
         };
-        exact().is_some_and(|json| is_at(&json, Some(&self.path), wanted, DEPTH_MAX))
+        // Only the readable style says whether a record can be read.
+        let has_exactly = |wanted: &Wanted| {
+            look(Style::Exact, &self.path, wanted).is_ok_and(|it| it == Found::Wanted)
+        };
+
+        Ok(match look(Style::Readable, &self.path, &self.value)? {
+            Found::Wanted => true,
+            // The exact form of a readable field must not be searched for a text, which could match
+            // the wrapper of a union, or the bytes of a decimal.
+            Found::Other => self.number.is_some_and(|number| has_exactly(&Wanted::Number(number))),
+            Found::Nothing => {
+                // Protobuf's JSON has `orderId` for the field that its schema calls `order_id`.
+                let has_camel_case = self.path.contains('_')
+                    && look(Style::Readable, &camel_case(&self.path), &self.value)?
+                        == Found::Wanted;
+                has_camel_case || has_exactly(&self.value)
+            }
+        })
     }
 
     /// Whether these bytes are JSON that has the field with its value.
     pub(super) fn is_in(&self, json: &[u8]) -> bool {
-        serde_json::from_slice::<&RawValue>(json)
-            .is_ok_and(|json| is_at(json.get(), Some(&self.path), &self.value, DEPTH_MAX))
+        let Ok(json) = str::from_utf8(json) else { return false };
+        look_at(json.trim_ascii_start(), Extent::Along(&self.path), &self.value, DEPTH_MAX)
+            == Found::Wanted
     }
 }
 
@@ -144,43 +155,78 @@ fn camel_case(path: &str) -> String {
     joined
 }
 
-/// Whether the JSON text `json` has the wanted field, with a value that is `wanted`.
-/// Calls itself for the parts of `json`, at most `depth` levels down.
-///
-/// `rest` is the part of the field's dotted path that is still to be followed, or `None` if
-/// `json` is already the field's value.
-fn is_at(json: &str, rest: Option<&str>, wanted: &Wanted, depth: usize) -> bool {
-    let Some(depth) = depth.checked_sub(1) else { return false };
-    match (json.as_bytes().first(), rest, wanted) {
+/// What a record has at the path of a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Found {
+    /// No value, or null.
+    Nothing,
+    Other,
+    Wanted,
+}
+
+/// Follows the `rest` of a field's path into the JSON text `json`, at most `depth` levels down.
+/// [`Extent::Whole`] means that `json` is already the field's value.
+fn look_at(json: &str, rest: Extent<'_>, wanted: &Wanted, depth: usize) -> Found {
+    let Some(depth) = depth.checked_sub(1) else { return Found::Nothing };
+    let unless_wanted =
+        if rest == Extent::Whole && json != "null" { Found::Other } else { Found::Nothing };
+    let is_wanted = match (json.as_bytes().first(), rest, wanted) {
         // The path has ended, and no value is asked for: the field only has to exist.
-        (_, None, Wanted::Any) => json != "null",
+        (_, Extent::Whole, Wanted::Any) => json != "null",
         // An array matches if any of its elements does.
         (Some(b'['), ..) => {
-            let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(json) else {
-                return false;
-            };
-            elements.iter().any(|element| is_at(element.get(), rest, wanted, depth))
+            let elements: Vec<&RawValue> = serde_json::from_str(json).unwrap_or_default();
+            let found = elements.iter().map(|element| look_at(element.get(), rest, wanted, depth));
+            return found.fold(unless_wanted, Found::max);
         }
-        (Some(b'{'), Some(rest), _) => {
-            let members: BTreeMap<String, &RawValue> =
-                serde_json::from_str(json).unwrap_or_default();
-            // A name may have dots of its own, so the path cannot be split in advance.
-            members.iter().any(|(name, member)| match rest.strip_prefix(name.as_str()) {
-                Some("") => is_at(member.get(), None, wanted, depth),
-                Some(deeper) if deeper.starts_with('.') => {
-                    is_at(member.get(), deeper.get(1..), wanted, depth)
-                }
-                _ => false,
-            })
+        (Some(b'{'), Extent::Along(_), _) => {
+            let mut parser = serde_json::Deserializer::from_str(json);
+            let found = parser.deserialize_map(Members { rest, wanted, depth });
+            return found.and_then(|found| parser.end().map(|()| found)).unwrap_or(Found::Nothing);
         }
         // The path goes on, but this is no object.
-        (_, Some(_), _) => false,
-        (Some(b'"'), None, Wanted::Text(value)) => {
-            serde_json::from_str::<String>(json).is_ok_and(|text| value.is_match(text.as_bytes()))
+        (_, Extent::Along(_) | Extent::Nothing, _) => false,
+        (Some(b'"'), _, Wanted::Text(value)) => {
+            serde_json::from_str::<Name<'_>>(json).is_ok_and(|text| value.is_match(text.as_bytes()))
         }
         // Numbers are compared as they were written, so that none is rounded.
-        (_, None, Wanted::Text(value)) => value.is_match(json.as_bytes()),
-        (_, None, Wanted::Number(number)) => json.parse::<i64>() == Ok(*number),
+        (_, _, Wanted::Text(value)) => value.is_match(json.as_bytes()),
+        (_, _, Wanted::Number(number)) => json.parse::<i64>() == Ok(*number),
+    };
+    if is_wanted { Found::Wanted } else { unless_wanted }
+}
+
+/// Follows a path into the members of an object, and keeps none of them.
+struct Members<'a> {
+    rest: Extent<'a>,
+    wanted: &'a Wanted,
+    depth: usize,
+}
+
+impl<'de> Visitor<'de> for Members<'_> {
+    type Value = Found;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Found, A::Error> {
+        // The members on the path. Their names are beginnings of it, and so differ in their lengths.
+        let mut on_path = SmallVec::<[(usize, &RawValue, Extent<'_>); 1]>::new();
+        while let Some(name) = object.next_key::<Name<'_>>()? {
+            let rest = self.rest.of_member(&name);
+            if rest == Extent::Nothing {
+                object.next_value::<IgnoredAny>()?;
+                continue;
+            }
+            // Of a repeated name, the last value counts.
+            on_path.retain(|(length, ..)| *length != name.len());
+            on_path.push((name.len(), object.next_value()?, rest));
+        }
+        let found = on_path
+            .iter()
+            .map(|(_, value, rest)| look_at(value.get(), *rest, self.wanted, self.depth));
+        Ok(found.max().unwrap_or(Found::Nothing))
     }
 }
 
@@ -256,8 +302,10 @@ mod tests {
             ("order_id", "3", true),
         ] {
             let field = Field::new(path, Some(value), Case::Exact).expect("it is short");
-            let found = field.is_in_decoded(readable, || Some(exact.to_owned()));
-            assert_eq!(found, is_found, "{path}={value}");
+            let decode = |style, _: Extent<'_>| {
+                Ok::<_, ()>(if style == Style::Exact { exact } else { readable }.to_owned())
+            };
+            assert_eq!(field.is_in_decoded(decode), Ok(is_found), "{path}={value}");
         }
     }
 }

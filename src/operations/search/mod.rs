@@ -10,13 +10,14 @@
 
 mod conditions;
 mod decoding;
+#[cfg(test)]
+mod extent_tests;
 mod field;
 mod findings;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
 use std::sync::Arc;
 
 use regex::bytes::Regex;
@@ -32,6 +33,7 @@ use vltava_protocol::extensions::header::is_masked;
 use vltava_protocol::text::did_you_mean;
 use vltava_protocol::types::is_internal_topic;
 use vltava_protocol::wire::records::Record;
+use vltava_schemas::Extent;
 use vltava_schemas::catalog::{Part, Readers, Style};
 use vltava_schemas::framing::{Frame, SchemaId};
 
@@ -266,7 +268,7 @@ impl Search {
         for (part, piece) in [Part::Key, Part::Value].into_iter().zip(&record.pieces) {
             let Some(piece) = piece else {
                 // A tombstone, or a missing key, has no fields.
-                has_fields &= self.test_fields(part, b"", |_| false, findings);
+                has_fields &= self.test_fields(part, |_| Ok(false), Vec::new, findings) == Ok(true);
                 continue;
             };
             match self.test_piece(topic, piece, readers, &mut missing_texts, findings) {
@@ -302,42 +304,50 @@ impl Search {
             return Err(format!("they are larger than {} MiB", bytes_max >> 20));
         }
         if is_plain {
-            return Ok(self.test_fields(*part, data, |field| field.is_in(data), findings));
+            return self.test_fields(
+                *part,
+                |field| Ok(field.is_in(data)),
+                || data.to_vec(),
+                findings,
+            );
         }
 
         let readers = readers.ok_or("they seem to have a schema, and no registry is known")?;
-        let decode = |style| {
-            let decoded = readers.decode((topic, *part), header.as_deref(), data, style);
-            decoded.map(|decoded| decoded.value.to_string())
+        let decode = |style, extent: Extent<'_>| {
+            let decoded =
+                readers.decode_extent((topic, *part), header.as_deref(), data, style, extent);
+            decoded.map(|decoded| decoded.value).map_err(|refusal| refusal.message)
         };
-        let readable = decode(Style::Readable).map_err(|refusal| refusal.message)?;
-        for (index, text) in self.0.texts.iter().enumerate() {
-            if self.0.conditions.within.has(*part) && has_text(text, readable.as_bytes()) {
-                *missing_texts &= !(1 << index);
+        let readable = || decode(Style::Readable, Extent::Whole);
+        if *missing_texts != 0 && self.0.conditions.within.has(*part) {
+            let readable = readable()?;
+            for (index, text) in self.0.texts.iter().enumerate() {
+                if has_text(text, readable.as_bytes()) {
+                    *missing_texts &= !(1 << index);
+                }
             }
         }
 
-        let exact = OnceCell::new();
-        let exact = || exact.get_or_init(|| decode(Style::Exact).ok()).clone();
-        let has = |field: &Field| field.is_in_decoded(&readable, exact);
-        Ok(self.test_fields(*part, readable.as_bytes(), has, findings))
+        let json = || readable().unwrap_or_default().into_bytes();
+        self.test_fields(*part, |field| field.is_in_decoded(decode), json, findings)
     }
 
-    /// Whether a record `has` all wanted fields of `part`. `json` is that key or value.
+    /// Whether a record `has` all wanted fields of `part`, or why it cannot be read. `json` gives
+    /// that key or value.
     fn test_fields(
         &self,
         part: Part,
-        json: &[u8],
-        has: impl Fn(&Field) -> bool,
+        has: impl Fn(&Field) -> Result<bool, String>,
+        json: impl Fn() -> Vec<u8>,
         findings: &mut Findings,
-    ) -> bool {
+    ) -> Result<bool, String> {
         let mut has_all = true;
         for test in self.0.fields.iter().filter(|test| test.part == part) {
-            has_all = has_all && has(&test.wanted);
+            has_all = has_all && has(&test.wanted)?;
             // A match proves the field, also one that is wanted to be null.
-            let is_present = || has_all || has(&test.present);
-            findings.note_name(&test.described, is_present, || suggest_field(&test.path, json));
+            let is_present = || has_all || has(&test.present) == Ok(true);
+            findings.note_name(&test.described, is_present, || suggest_field(&test.path, &json()));
         }
-        has_all
+        Ok(has_all)
     }
 }

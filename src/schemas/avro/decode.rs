@@ -2,42 +2,37 @@
 //!
 //! No length in a payload is trusted: nothing is reserved for it, and each value is paid for from a budget.
 
-use serde_json::{Map, Value};
+use std::borrow::Cow;
 
 use super::{AvroSchema, Id, Kind, Logical, Primitive, Record, Type};
 use crate::SchemaError;
-use crate::document::{double_value, widen};
+use crate::document::widen;
 use crate::framing::read_zigzag;
 use crate::limits::{Budget, VALUE_DEPTH_MAX};
 use crate::mismatch::Mismatch;
+use crate::printer::{Printer, Style};
 
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Form {
-    /// Avro's JSON encoding: `{"int": 1}` in a union, and logical types as they are stored.
-    Standard,
-    /// For people: unions have no wrapper, and logical types are dates and decimals.
-    Readable,
-}
-
-/// Decodes an Avro payload. Bytes after the record are ignored, as Java ignores them.
-pub(super) fn decode(
-    schema: &AvroSchema,
-    payload: &[u8],
-    form: Form,
-) -> Result<Value, SchemaError> {
-    let budget = Budget::for_payload(payload.len());
-    let mut decoder = Decoder { types: &schema.types, rest: payload, form, budget };
-    if schema.is_bare_bytes() {
-        return Ok(decoder.bytes(payload.len(), schema.types[schema.root].logical)?);
+impl AvroSchema {
+    /// Prints a payload. Bytes after the record are ignored, as Java ignores them.
+    pub(crate) fn print_record(
+        &self,
+        payload: &[u8],
+        style: Style,
+        out: Printer<'_>,
+    ) -> Result<(), SchemaError> {
+        let mut decoder = Decoder::new(self, payload, style);
+        if self.is_bare_bytes() {
+            return Ok(decoder.bytes(payload.len(), self.types[self.root].logical, out)?);
+        }
+        Ok(decoder.value(self.root, 0, out)?)
     }
-    Ok(decoder.value(schema.root, 0)?)
 }
 
 pub(super) struct Decoder<'a> {
     pub(super) types: &'a [Type],
     /// The bytes of the payload that are not decoded yet.
     pub(super) rest: &'a [u8],
-    pub(super) form: Form,
+    style: Style,
     pub(super) budget: Budget,
 }
 
@@ -46,9 +41,18 @@ fn cut_off() -> Mismatch {
 }
 
 impl<'a> Decoder<'a> {
-    /// Decodes the next value, which has the type `id` and is nested `depth` levels deep.
-    pub(super) fn value(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
-        // Even a value of no bytes costs memory, so each is charged to the budget.
+    pub(super) fn new(schema: &'a AvroSchema, payload: &'a [u8], style: Style) -> Self {
+        Self {
+            types: &schema.types,
+            rest: payload,
+            style,
+            budget: Budget::for_payload(payload.len()),
+        }
+    }
+
+    /// Prints the next value, which has the type `id` and is nested `depth` levels deep.
+    pub(super) fn value(&mut self, id: Id, depth: usize, out: Printer<'_>) -> Result<(), Mismatch> {
+        // Even a value of no bytes costs time, so each is charged to the budget.
         self.budget.spend(64)?;
         if depth > VALUE_DEPTH_MAX {
             return Err(Mismatch::fatal(format!(
@@ -58,91 +62,113 @@ impl<'a> Decoder<'a> {
 
         let value_type = &self.types[id];
         match &value_type.kind {
-            Kind::Primitive(primitive) => self.primitive(*primitive, value_type.logical),
-            Kind::Fixed(size) => self.bytes(*size, value_type.logical),
+            Kind::Primitive(primitive) => self.primitive(*primitive, value_type.logical, out),
+            Kind::Fixed(size) => self.bytes(*size, value_type.logical, out),
             Kind::Enum(enumeration) => {
                 let symbol = self.choose(&enumeration.symbols, "symbol of the enum")?;
-                self.text(symbol).map(Value::String)
+                self.budget.spend(symbol.len())?;
+                out.scalar(symbol);
+                Ok(())
             }
-            Kind::Array(id) => self.array(*id, depth + 1),
-            Kind::Map(id) => self.map(*id, depth + 1),
-            Kind::Record(record) => self.record(record, depth + 1),
-            Kind::Union(branches) => {
-                let id = *self.choose(branches, "branch of the union")?;
-                let branch = &self.types[id];
-                if self.form == Form::Readable || branch.is(Primitive::Null) {
-                    return self.value(id, depth);
-                }
-                // Avro's JSON encoding wraps any branch but null in an object that names its type,
-                // such as `{"int": 1}`. The readable form, which is for people, omits that wrapper.
-                let entry = (self.key(branch.label())?, self.value(id, depth + 1)?);
-                Ok(Value::Object(Map::from_iter([entry])))
-            }
+            Kind::Array(id) => self.array(*id, depth + 1, out),
+            Kind::Map(id) => self.map(*id, depth + 1, out),
+            Kind::Record(record) => self.record(record, depth + 1, out),
+            Kind::Union(branches) => self.union(branches, depth, out),
         }
     }
 
-    /// Decodes the next value of a primitive type. In the readable form, the logical type `logical`
+    /// Prints the next value of a primitive type. In the readable style, the logical type `logical`
     /// turns a number into a date or a time, and bytes into a decimal.
-    pub(super) fn primitive(
+    fn primitive(
         &mut self,
         primitive: Primitive,
         logical: Option<Logical>,
-    ) -> Result<Value, Mismatch> {
-        Ok(match primitive {
-            Primitive::Null => Value::Null,
-            Primitive::Boolean => match self.chunk()? {
-                [byte @ (0 | 1)] => Value::Bool(byte == 1),
-                [byte] => return Err(Mismatch::new(format!("the byte {byte} is not a boolean"))),
-            },
+        out: Printer<'_>,
+    ) -> Result<(), Mismatch> {
+        match primitive {
+            Primitive::Null => out.raw("null"),
+            Primitive::Boolean => out.scalar(self.boolean()?),
             Primitive::Int | Primitive::Long => {
                 let number = self.long()?;
                 if primitive == Primitive::Int && i32::try_from(number).is_err() {
                     return Err(Mismatch::new("the number is too large for an int"));
                 }
-                let text = self.readable(logical).and_then(|logical| logical.show_number(number));
-                text.map_or(number.into(), Value::String)
+                match self.readable(logical, &out).and_then(|logical| logical.show_number(number)) {
+                    Some(text) => out.scalar(text),
+                    None => out.scalar(number),
+                }
             }
-            // `widen` keeps the printed digits: a plain cast would show 0.1 as 0.10000000149.
-            Primitive::Float => double_value(widen(f32::from_le_bytes(self.chunk()?))),
-            Primitive::Double => double_value(f64::from_le_bytes(self.chunk()?)),
+            Primitive::Float => {
+                let number = f32::from_le_bytes(self.chunk()?);
+                if !out.is_muted() {
+                    // `widen` keeps the printed digits: a plain cast would show 0.1 as 0.10000000149.
+                    out.double(widen(number));
+                }
+            }
+            Primitive::Double => out.double(f64::from_le_bytes(self.chunk()?)),
             Primitive::Bytes => {
                 let length = self.length()?;
-                self.bytes(length, logical)?
+                self.bytes(length, logical, out)?;
             }
-            Primitive::String => Value::String(self.string()?),
-        })
-    }
-
-    fn record(&mut self, record: &Record, depth: usize) -> Result<Value, Mismatch> {
-        let mut values = Map::new();
-        for field in &record.fields {
-            let value = self.value(field.id, depth).map_err(|error| error.within(&field.name))?;
-            values.insert(self.key(&field.name)?, value);
+            Primitive::String => {
+                let bytes = self.string()?;
+                if !out.is_muted() {
+                    out.scalar(lossy_text(bytes));
+                }
+            }
         }
-        Ok(Value::Object(values))
+        Ok(())
     }
 
-    fn array(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
-        let mut items = Vec::new();
+    /// Avro's JSON encoding wraps any branch but null in an object that names its type, such as
+    /// `{"int": 1}`. The readable style omits that wrapper.
+    fn union(&mut self, branches: &[Id], depth: usize, out: Printer<'_>) -> Result<(), Mismatch> {
+        let id = *self.choose(branches, "branch of the union")?;
+        let branch = &self.types[id];
+        if self.style == Style::Readable || branch.is(Primitive::Null) {
+            return self.value(id, depth, out);
+        }
+        self.budget.spend(64 + branch.label().len())?;
+        let mut wrapper = out.record();
+        self.value(id, depth + 1, wrapper.member(branch.label()))?;
+        wrapper.end();
+        Ok(())
+    }
+
+    fn record(&mut self, record: &Record, depth: usize, out: Printer<'_>) -> Result<(), Mismatch> {
+        let mut object = out.record();
+        for field in &record.fields {
+            self.budget.spend(64 + field.name.len())?;
+            self.value(field.id, depth, object.member(&field.name))
+                .map_err(|error| error.within(&field.name))?;
+        }
+        object.end();
+        Ok(())
+    }
+
+    fn array(&mut self, id: Id, depth: usize, out: Printer<'_>) -> Result<(), Mismatch> {
+        let mut list = out.list();
+        let mut index = 0_usize;
         let mut left = 0;
         while self.has_next(&mut left)? {
-            let index = items.len();
-            let item = self.value(id, depth).map_err(|error| error.within(&index.to_string()))?;
-            items.push(item);
+            self.value(id, depth, list.element())
+                .map_err(|error| error.within(&index.to_string()))?;
+            index += 1;
         }
-        Ok(Value::Array(items))
+        list.end();
+        Ok(())
     }
 
-    fn map(&mut self, id: Id, depth: usize) -> Result<Value, Mismatch> {
-        let mut values = Map::new();
+    fn map(&mut self, id: Id, depth: usize, out: Printer<'_>) -> Result<(), Mismatch> {
+        let mut object = out.map();
         let mut left = 0;
         while self.has_next(&mut left)? {
             self.budget.spend(64)?;
-            let key = self.string()?;
-            let value = self.value(id, depth).map_err(|error| error.within(&key))?;
-            values.insert(key, value);
+            let key = lossy_text(self.string()?);
+            self.value(id, depth, object.member(&key)).map_err(|error| error.within(&key))?;
         }
-        Ok(Value::Object(values))
+        object.end();
+        Ok(())
     }
 
     /// Returns whether an array or a map has another element. `left` counts the elements that
@@ -163,9 +189,9 @@ impl<'a> Decoder<'a> {
         Ok(true)
     }
 
-    /// Returns `logical` if values are decoded into the readable form.
-    fn readable(&self, logical: Option<Logical>) -> Option<Logical> {
-        if self.form == Form::Readable { logical } else { None }
+    /// Returns `logical` if the value is printed, and in the readable style.
+    fn readable(&self, logical: Option<Logical>, out: &Printer<'_>) -> Option<Logical> {
+        logical.filter(|_| self.style == Style::Readable && !out.is_muted())
     }
 
     /// Reads an index, and returns that entry of `choices`. `noun` names an entry in the error.
@@ -179,32 +205,36 @@ impl<'a> Decoder<'a> {
         choice.ok_or_else(|| Mismatch::new(format!("no {noun} has the index {index}")))
     }
 
-    /// Decodes `length` bytes: in their logical type's readable form, or as a string with one character per byte.
-    fn bytes(&mut self, length: usize, logical: Option<Logical>) -> Result<Value, Mismatch> {
+    /// Prints `length` bytes: in their logical type's readable form, or as a string with one character per byte.
+    fn bytes(
+        &mut self,
+        length: usize,
+        logical: Option<Logical>,
+        out: Printer<'_>,
+    ) -> Result<(), Mismatch> {
         let bytes = self.take(length)?;
         self.budget.spend(length)?;
-        let readable = self.readable(logical).and_then(|logical| logical.show_bytes(bytes));
-        Ok(match readable {
-            Some(value) => value,
-            None => Value::String(bytes.iter().copied().map(char::from).collect()),
-        })
+        match self.readable(logical, &out).and_then(|logical| logical.show_bytes(bytes)) {
+            Some(value) => out.scalar(value),
+            None if out.is_muted() => {}
+            None => out.scalar(String::from_iter(bytes.iter().copied().map(char::from))),
+        }
+        Ok(())
     }
 
-    fn string(&mut self) -> Result<String, Mismatch> {
+    /// The bytes of the next string.
+    fn string(&mut self) -> Result<&'a [u8], Mismatch> {
         let length = self.length()?;
-        let text = String::from_utf8_lossy(self.take(length)?);
-        self.budget.spend(text.len())?;
-        Ok(text.into_owned())
+        let bytes = self.take(length)?;
+        self.budget.spend(length)?;
+        Ok(bytes)
     }
 
-    fn text(&mut self, text: &str) -> Result<String, Mismatch> {
-        self.budget.spend(text.len())?;
-        Ok(text.to_owned())
-    }
-
-    fn key(&mut self, name: &str) -> Result<String, Mismatch> {
-        self.budget.spend(64)?;
-        self.text(name)
+    pub(super) fn boolean(&mut self) -> Result<bool, Mismatch> {
+        match self.chunk()? {
+            [byte @ (0 | 1)] => Ok(byte == 1),
+            [byte] => Err(Mismatch::new(format!("the byte {byte} is not a boolean"))),
+        }
     }
 
     pub(super) fn long(&mut self) -> Result<i64, Mismatch> {
@@ -222,4 +252,9 @@ impl<'a> Decoder<'a> {
     pub(super) fn chunk<const N: usize>(&mut self) -> Result<[u8; N], Mismatch> {
         self.take(N)?.try_into().map_err(|_| cut_off())
     }
+}
+
+/// `from_utf8` checks valid text several times as fast as `from_utf8_lossy`.
+fn lossy_text(bytes: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }

@@ -3,21 +3,19 @@
 //! Avro's JSON encoding is taken as Java takes it. Where Java refuses, this also takes a branch of a union without its
 //! wrapper, a logical type in its readable form, and a record without the fields that have defaults.
 
-use serde_json::{Map, Value};
-
 use super::{AvroSchema, Field, Id, Kind, Primitive, Record, Type};
 use crate::SchemaError;
-use crate::document::double_in;
 use crate::framing::{read_zigzag, write_zigzag};
+use crate::given::{Given, Member};
 use crate::limits::{Budget, VALUE_DEPTH_MAX};
-use crate::mismatch::{Mismatch, kind_of, short};
+use crate::mismatch::{Mismatch, short};
 use crate::spelling::Rounded;
 
 /// Appends the binary encoding of `value` to `out`. `rounded` has the numbers that lost digits when
 /// the JSON was parsed, which a decimal must refuse.
 pub(super) fn encode(
     schema: &AvroSchema,
-    value: &Value,
+    value: &Given<'_>,
     rounded: &Rounded,
     out: &mut Vec<u8>,
 ) -> Result<(), SchemaError> {
@@ -46,13 +44,13 @@ struct Encoder<'a> {
     is_in_schema_default: bool,
 }
 
-fn expected(value_type: &Type, value: &Value) -> Mismatch {
+fn expected(value_type: &Type, value: &Given<'_>) -> Mismatch {
     let readable =
         if value_type.logical.is_some() { " or a valid text of its logical type" } else { "" };
     Mismatch::new(format!(
         "expected {}{readable}, found {}",
         short(value_type.label()),
-        kind_of(value)
+        value.kind()
     ))
 }
 
@@ -65,7 +63,7 @@ impl Encoder<'_> {
 
     /// Encodes `value` as the type `id`. `depth` is the level at which it is nested. An error gets
     /// the path to the faulty value, to which `within` adds one index or key at each level.
-    fn value(&mut self, id: Id, value: &Value, depth: usize) -> Result<(), Mismatch> {
+    fn value(&mut self, id: Id, value: &Given<'_>, depth: usize) -> Result<(), Mismatch> {
         // Unions can have one value encoded many times over, so all work is charged to a budget.
         self.spend(32 + value.as_str().map_or(0, str::len))?;
         if depth > VALUE_DEPTH_MAX {
@@ -77,9 +75,9 @@ impl Encoder<'_> {
         let types = self.types;
         match (&types[id].kind, value) {
             (Kind::Union(branches), _) => self.union(branches, value, depth),
-            (Kind::Record(record), Value::Object(values)) => self.record(record, values, depth + 1),
+            (Kind::Record(record), Given::Object(values)) => self.record(record, values, depth + 1),
             // An array or a map is written as one block, and then the count 0 that ends it.
-            (Kind::Array(id), Value::Array(items)) => {
+            (Kind::Array(id), Given::Array(items)) => {
                 self.begin_block(items.len());
                 for (index, item) in items.iter().enumerate() {
                     let result = self.value(*id, item, depth + 1);
@@ -88,7 +86,7 @@ impl Encoder<'_> {
                 self.out.push(0);
                 Ok(())
             }
-            (Kind::Map(id), Value::Object(values)) => {
+            (Kind::Map(id), Given::Object(values)) => {
                 self.begin_block(values.len());
                 for (key, value) in values {
                     self.spend(key.len())?;
@@ -103,11 +101,11 @@ impl Encoder<'_> {
     }
 
     /// Encodes `value` as a primitive, a fixed or an enum type. Any other type is a mismatch.
-    fn scalar(&mut self, value_type: &Type, value: &Value) -> Result<(), Mismatch> {
+    fn scalar(&mut self, value_type: &Type, value: &Given<'_>) -> Result<(), Mismatch> {
         let wrong_type = || expected(value_type, value);
         match (&value_type.kind, value) {
-            (Kind::Primitive(Primitive::Null), Value::Null) => {}
-            (Kind::Primitive(Primitive::Boolean), Value::Bool(value)) => {
+            (Kind::Primitive(Primitive::Null), Given::Null) => {}
+            (Kind::Primitive(Primitive::Boolean), Given::Bool(value)) => {
                 self.out.push((*value).into())
             }
             (Kind::Primitive(Primitive::Int | Primitive::Long), _) => {
@@ -121,16 +119,16 @@ impl Encoder<'_> {
                 write_zigzag(number, self.out);
             }
             (Kind::Primitive(Primitive::Float), _) => {
-                let number = double_in(value).ok_or_else(wrong_type)?;
+                let number = value.as_double().ok_or_else(wrong_type)?;
                 if number.is_finite() && (number as f32).is_infinite() {
                     return Err(Mismatch::new("the number is too large for a float"));
                 }
                 self.out.extend((number as f32).to_le_bytes());
             }
             (Kind::Primitive(Primitive::Double), _) => {
-                self.out.extend(double_in(value).ok_or_else(wrong_type)?.to_le_bytes());
+                self.out.extend(value.as_double().ok_or_else(wrong_type)?.to_le_bytes());
             }
-            (Kind::Primitive(Primitive::String), Value::String(text)) => {
+            (Kind::Primitive(Primitive::String), Given::String(text)) => {
                 self.write_with_length(text.as_bytes())
             }
             (Kind::Primitive(Primitive::Bytes), _) => {
@@ -147,8 +145,8 @@ impl Encoder<'_> {
                 }
                 self.out.extend(bytes);
             }
-            (Kind::Enum(symbols), Value::String(symbol)) => {
-                let position = symbols.positions.get(symbol).ok_or_else(|| {
+            (Kind::Enum(symbols), Given::String(symbol)) => {
+                let position = symbols.positions.get(&**symbol).ok_or_else(|| {
                     Mismatch::new(format!(
                         "\"{}\" is not a symbol of {}",
                         short(symbol),
@@ -167,7 +165,7 @@ impl Encoder<'_> {
     fn bytes(
         &self,
         value_type: &Type,
-        value: &Value,
+        value: &Given<'_>,
         size: Option<usize>,
     ) -> Result<Vec<u8>, Mismatch> {
         if let Some(logical) = value_type.logical
@@ -186,20 +184,22 @@ impl Encoder<'_> {
     fn record(
         &mut self,
         record: &Record,
-        values: &Map<String, Value>,
+        members: &[Member<'_>],
         depth: usize,
     ) -> Result<(), Mismatch> {
-        // Refuse unknown keys first. They are ignored only in a default from the schema itself.
-        for key in values.keys() {
-            self.spend(8 + key.len())?;
-            if !self.is_in_schema_default && record.field(key).is_none() {
-                return Err(Mismatch::new(format!("the schema has no field \"{}\"", short(key))));
-            }
-        }
+        // Usually the members are the fields, in their order.
+        let is_in_order = members
+            .iter()
+            .map(|(name, _)| &**name)
+            .eq(record.fields.iter().map(|field| &*field.name));
+        let reordered = if is_in_order { None } else { Some(self.by_position(record, members)?) };
 
-        for field in &record.fields {
-            self.spend(field.name.len() / 8)?;
-            match values.get(&field.name) {
+        for (position, field) in record.fields.iter().enumerate() {
+            self.spend(8 + field.name.len() / 8)?;
+            let value = reordered
+                .as_ref()
+                .map_or_else(|| Some(&members[position].1), |values| values[position]);
+            match value {
                 Some(value) => {
                     self.value(field.id, value, depth).map_err(|error| error.within(&field.name))?
                 }
@@ -207,6 +207,30 @@ impl Encoder<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The value that `members` give to each field of `record`.
+    fn by_position<'v>(
+        &mut self,
+        record: &Record,
+        members: &'v [Member<'v>],
+    ) -> Result<Vec<Option<&'v Given<'v>>>, Mismatch> {
+        self.spend(record.fields.len())?;
+        let mut values = vec![None; record.fields.len()];
+        for (name, value) in members {
+            self.spend(8 + name.len())?;
+            match record.positions.get(&**name) {
+                Some(position) => values[*position] = Some(value),
+                None if self.is_in_schema_default => {}
+                None => {
+                    return Err(Mismatch::new(format!(
+                        "the schema has no field \"{}\"",
+                        short(name)
+                    )));
+                }
+            }
+        }
+        Ok(values)
     }
 
     fn default(&mut self, field: &Field, depth: usize) -> Result<(), Mismatch> {
@@ -218,7 +242,7 @@ impl Encoder<'_> {
         };
         self.spend(default.size())?;
         let outer = std::mem::replace(&mut self.is_in_schema_default, true);
-        let result = self.value(field.id, &default.clone().into_value(), depth);
+        let result = self.value(field.id, &Given::from(&default.clone().into_value()), depth);
         self.is_in_schema_default = outer;
         result.map_err(|error| error.within(&field.name))
     }
@@ -226,20 +250,20 @@ impl Encoder<'_> {
     /// Encodes a value of a union: the index of a branch, then the value. Tries first the branch
     /// that a wrapper such as `{"int": 1}` names, and then the value as it is with each branch in
     /// turn.
-    fn union(&mut self, branches: &[Id], value: &Value, depth: usize) -> Result<(), Mismatch> {
+    fn union(&mut self, branches: &[Id], value: &Given<'_>, depth: usize) -> Result<(), Mismatch> {
         let types = self.types;
         // An object with one key is a wrapper if that key names a branch. A default from the schema
         // never has a wrapper.
         let only_entry = match value {
-            Value::Object(entries) if entries.len() == 1 && !self.is_in_schema_default => {
-                entries.iter().next()
+            Given::Object(entries) if entries.len() == 1 && !self.is_in_schema_default => {
+                entries.first()
             }
             _ => None,
         };
         // Charge the work budget for going through the branches and comparing their names.
         self.spend(branches.len() * (2 + only_entry.map_or(0, |(label, _)| label.len() / 32)))?;
         let wrapped_attempt = only_entry.and_then(|(label, inner)| {
-            let position = branches.iter().position(|id| types[*id].label() == label)?;
+            let position = branches.iter().position(|id| types[*id].label() == &**label)?;
             Some((position, inner))
         });
 
@@ -278,12 +302,12 @@ impl Encoder<'_> {
         Err(likeliest_error.unwrap_or_else(|| self.no_branch(branches, value)))
     }
 
-    fn no_branch(&self, branches: &[Id], value: &Value) -> Mismatch {
+    fn no_branch(&self, branches: &[Id], value: &Given<'_>) -> Mismatch {
         let labels: Vec<_> =
             branches.iter().take(10).map(|id| short(self.types[*id].label())).collect();
         Mismatch::new(format!(
             "{} fits no branch of the union: {}",
-            kind_of(value),
+            value.kind(),
             labels.join(", ")
         ))
     }
@@ -301,7 +325,8 @@ impl Encoder<'_> {
 }
 
 /// The value as an integer. `1.0` counts too, as long as a double holds it exactly.
-fn integer(value: &Value) -> Option<i64> {
+fn integer(value: &Given<'_>) -> Option<i64> {
+    let value = value.as_number()?;
     if let Some(number) = value.as_i64() {
         return Some(number);
     }

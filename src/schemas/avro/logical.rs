@@ -2,13 +2,14 @@
 //!
 //! A stored value without such a form, like the year 20000, is shown as it is stored.
 
-use serde_json::Value;
+use serde_json::{Number, Value};
 
 use super::{Kind, Primitive};
 use crate::calendar::{self, DAY_SECONDS, show_clock, show_date};
 use crate::decimal::Decimal;
 use crate::document::Json;
 use crate::framing::{read_guid, show_guid};
+use crate::given::Given;
 use crate::spelling::Rounded;
 
 /// The most digits of a decimal shown as a JSON number: more would be lost by a reader that uses doubles.
@@ -152,25 +153,25 @@ impl Logical {
     /// A decimal is stored as its unscaled integer: 12.5 with the scale 2 is 1250.
     pub(super) fn read_bytes(
         self,
-        value: &Value,
+        value: &Given<'_>,
         size: Option<usize>,
         rounded: &Rounded,
     ) -> Result<Option<Vec<u8>>, String> {
         let (precision, scale, text) = match (self, value) {
-            (Self::Uuid, Value::String(text)) if text.len() == 36 => {
+            (Self::Uuid, Given::String(text)) if text.len() == 36 => {
                 return Ok(read_guid(text).map(Vec::from));
             }
-            (Self::Decimal { precision, scale }, Value::Number(number)) => {
+            (Self::Decimal { precision, scale }, Given::Number(number)) => {
                 (precision, scale, number.to_string())
             }
             // In Avro's JSON a string holds a decimal's bytes. It is read as digits only if, taken
             // as bytes, it would have the wrong size or exceed the precision.
-            (Self::Decimal { precision, scale }, Value::String(text))
+            (Self::Decimal { precision, scale }, Given::String(text))
                 if size.is_some_and(|size| size != text.len())
                     || !unscaled(text.as_bytes())
                         .is_some_and(|number| has_room(number, precision)) =>
             {
-                (precision, scale, text.clone())
+                (precision, scale, text.to_string())
             }
             _ => return Ok(None),
         };
@@ -178,8 +179,11 @@ impl Logical {
 
         // JSON parsing may have rounded a number with many digits to one with few. Refuse it rather
         // than store another amount than the user wrote.
-        let was_rounded = value.as_f64().is_some_and(|number| rounded.contains(&number.to_bits()));
-        if value.is_f64() && (was_rounded || decimal.significant_digits() > NUMBER_DIGITS_MAX) {
+        let double = value.as_number().filter(|number| number.is_f64()).and_then(Number::as_f64);
+        let may_be_rounded = |double: f64| {
+            rounded.contains(&double.to_bits()) || decimal.significant_digits() > NUMBER_DIGITS_MAX
+        };
+        if double.is_some_and(may_be_rounded) {
             return Err(format!(
                 "a decimal of more than {NUMBER_DIGITS_MAX} digits may have been rounded: put it in quotes"
             ));

@@ -24,9 +24,8 @@ mod typed;
 
 use std::collections::{HashMap, HashSet};
 
-use serde_json::Value;
-
 use crate::document::Json;
+use crate::given::Given;
 use crate::spelling::Rounded;
 use crate::{Incompatibility, Reference, SchemaError, Strictness};
 use logical::Logical;
@@ -44,6 +43,7 @@ pub(super) struct AvroSchema {
     /// The top-level types of the referenced schemas. The canonical text prints only their names.
     referenced: HashSet<Id>,
     canonical: String,
+    has_decimal: bool,
 }
 
 #[derive(Debug)]
@@ -179,6 +179,8 @@ impl AvroSchema {
         strictness: Strictness,
     ) -> Result<Self, SchemaError> {
         let mut schema = parse::parse(text, references, strictness)?;
+        schema.has_decimal =
+            schema.types.iter().any(|it| matches!(it.logical, Some(Logical::Decimal { .. })));
         if strictness == Strictness::Strict {
             defaults::check(&schema.types)?;
         }
@@ -220,17 +222,13 @@ impl AvroSchema {
         compare::compare(self, writer)
     }
 
-    pub(super) fn decode(&self, payload: &[u8]) -> Result<Value, SchemaError> {
-        decode::decode(self, payload, decode::Form::Standard)
-    }
-
-    pub(super) fn decode_readable(&self, payload: &[u8]) -> Result<Value, SchemaError> {
-        decode::decode(self, payload, decode::Form::Readable)
+    pub(super) const fn has_decimal(&self) -> bool {
+        self.has_decimal
     }
 
     pub(super) fn encode(
         &self,
-        value: &Value,
+        value: &Given<'_>,
         rounded: &Rounded,
         out: &mut Vec<u8>,
     ) -> Result<(), SchemaError> {

@@ -38,7 +38,13 @@ pub(super) fn parse(
     }
     parser.is_strict = strictness == Strictness::Strict;
     let root = parser.document(text)?;
-    Ok(AvroSchema { types: parser.types, root, referenced, canonical: String::new() })
+    Ok(AvroSchema {
+        types: parser.types,
+        root,
+        referenced,
+        canonical: String::new(),
+        has_decimal: false,
+    })
 }
 
 #[derive(Default)]

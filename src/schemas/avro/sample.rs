@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::logical::Logical;
 use super::{AvroSchema, Id, Kind, Primitive};
+use crate::printer::{Extent, Style, print};
 use crate::sample::Budget;
 
 const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
@@ -13,7 +14,9 @@ impl AvroSchema {
     pub(crate) fn sample(&self) -> Option<Value> {
         let mut bytes = Vec::new();
         self.write_sample(self.root, 0, &Budget::default(), &mut bytes)?;
-        self.decode_readable(&bytes).ok()
+        let json =
+            print(Extent::Whole, 0, |out| self.print_record(&bytes, Style::Readable, out)).ok()?;
+        serde_json::from_str(&json).ok()
     }
 
     /// Appends a sample value of the type `id` in the binary encoding. Returns `None` if the type

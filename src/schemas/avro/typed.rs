@@ -2,13 +2,13 @@
 //!
 //! A union of null and one type is that type. Any other is a struct, in which only the chosen branch has a value.
 
-use super::decode::{Decoder, Form};
+use super::decode::Decoder;
 use super::logical::{has_room, unscaled};
 use super::{AvroSchema, Id, Kind, Logical, Primitive, Type, split_name};
 use crate::SchemaError;
 use crate::framing::show_guid;
-use crate::limits::Budget;
 use crate::mismatch::Mismatch;
+use crate::printer::{Extent, Style, print};
 use crate::typed::{Cell, Meaning, Member, Scalar, Shape, Walk};
 
 const DAY_MICROSECONDS: i64 = 86_400_000_000;
@@ -74,9 +74,7 @@ impl AvroSchema {
         if self.is_bare_bytes() {
             return Ok(Cell::Bytes(payload.into()));
         }
-        let budget = Budget::for_payload(payload.len());
-        let mut decoder =
-            Decoder { types: &self.types, rest: payload, form: Form::Readable, budget };
+        let mut decoder = Decoder::new(self, payload, Style::Readable);
         let cell = decoder.cell(self.root, shape)?;
         match decoder.rest.len() {
             0 => Ok(cell),
@@ -140,8 +138,8 @@ impl<'a> Decoder<'a> {
         match (&avro_type.kind, shape) {
             // A column of JSON takes any type, as a text.
             (_, Shape::Json) => {
-                let value = self.value(id, 0)?;
-                Ok(if value.is_null() { Cell::Null } else { Cell::text(value) })
+                let json = print(Extent::Whole, 0, |out| self.value(id, 0, out))?;
+                Ok(if json == "null" { Cell::Null } else { Cell::Bytes(json.into_bytes().into()) })
             }
             (Kind::Union(branches), _) => self.branch(branches, shape),
             (Kind::Array(id), Shape::List(element)) => {
@@ -206,11 +204,8 @@ impl<'a> Decoder<'a> {
             ),
             // A fixed type has a column of texts only if it is a UUID.
             (Kind::Fixed(_), Scalar::String) => Cell::text(show_guid(&self.chunk()?)),
-            (_, Scalar::Boolean) => {
-                // A cell holds a boolean as 0 or 1.
-                let is_true = self.primitive(Primitive::Boolean, None)? == true;
-                Cell::Long(is_true.into())
-            }
+            // A cell holds a boolean as 0 or 1.
+            (_, Scalar::Boolean) => Cell::Long(self.boolean()?.into()),
             (_, Scalar::Float) => Cell::Double(f32::from_le_bytes(self.chunk()?).into()),
             (_, Scalar::Double) => Cell::Double(f64::from_le_bytes(self.chunk()?)),
             // What remains is `bytes` or a fixed type: a decimal, or plain bytes.

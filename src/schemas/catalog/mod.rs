@@ -22,8 +22,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::framing::{KEY_HEADER, SchemaId, VALUE_HEADER};
+pub use crate::printer::Style;
 use crate::{Format, Reference, Schema, SchemaError, Strictness, weight};
-pub use readers::{Decoded, Readers, Style, id_text};
+pub use readers::{Decoded, Readers, id_text};
 pub use writer::{Choice, Naming, Writer};
 
 /// How many references a schema may have, those of its references included, and the size of all their texts.

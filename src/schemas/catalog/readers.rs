@@ -8,16 +8,8 @@ use std::sync::Arc;
 
 use super::{Catalog, HELD_BYTES_MAX, Part, Refusal, Source};
 use crate::framing::{Frame, SchemaId, show_guid};
-use crate::{Format, JsonText, Schema};
-
-/// The form of decoded records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Style {
-    /// The format's own JSON encoding.
-    Exact,
-    /// For people: Avro's unions without their wrappers, and its logical types as dates and decimals.
-    Readable,
-}
+use crate::printer::{Extent, Style};
+use crate::{Format, Schema};
 
 /// A decoded key or value.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,8 +20,8 @@ pub struct Decoded {
     pub qualified_subject: Option<Arc<str>>,
     /// The format of the schema.
     pub format: Format,
-    /// The decoded content, as JSON.
-    pub value: JsonText,
+    /// The decoded content, as compact JSON.
+    pub value: String,
 }
 
 #[derive(Clone)]
@@ -101,10 +93,22 @@ impl Readers {
     /// Decodes a key or a value. `header` is the value of the record's last header with the id of its schema.
     pub fn decode(
         &self,
+        place: (&str, Part),
+        header: Option<&[u8]>,
+        data: &[u8],
+        style: Style,
+    ) -> Result<Decoded, Refusal> {
+        self.decode_extent(place, header, data, style, Extent::Whole)
+    }
+
+    /// Decodes a key or a value like [`Self::decode`], but converts only its `extent`.
+    pub fn decode_extent(
+        &self,
         (topic, part): (&str, Part),
         header: Option<&[u8]>,
         data: &[u8],
         style: Style,
+        extent: Extent<'_>,
     ) -> Result<Decoded, Refusal> {
         let frame = Frame::read(header, data)?;
         let reader = self.get((topic, part), frame.id).ok_or_else(|| {
@@ -113,7 +117,7 @@ impl Readers {
         let Reader { schema, qualified_subject } = reader.as_ref().map_err(Refusal::clone)?;
 
         let (indexes, payload) = frame.payload(schema.format())?;
-        let value = schema.decode_text(&indexes, payload, style == Style::Readable)?;
+        let value = schema.print(&indexes, payload, style, extent)?;
         let qualified_subject = qualified_subject.clone();
         Ok(Decoded { id: frame.id, qualified_subject, format: schema.format(), value })
     }

@@ -71,11 +71,9 @@ impl Writer {
 
     /// Encodes a key or a value that is given as JSON, prefixed with the schema id.
     pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, Refusal> {
-        let value = serde_json::from_slice(json)
-            .map_err(|error| Refusal::invalid(format!("this is not JSON: {error}")))?;
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(json.len());
         write_prefix(SchemaId::Id(self.id), self.format(), &self.indexes, &mut bytes);
-        self.schema.encode_text(&self.indexes, &value, json, &mut bytes)?;
+        self.schema.encode_text(&self.indexes, json, &mut bytes)?;
         Ok(bytes)
     }
 }

@@ -10,7 +10,7 @@ use std::fmt::Write;
 use serde_json::{Number, Value};
 
 use crate::decimal::Decimal;
-pub(super) use read::{Comments, read_payload, read_schema};
+pub(super) use read::{Comments, Reader, Token, print_payload, read_payload, read_schema};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Json {
@@ -203,19 +203,6 @@ fn write_string(text: &str, out: &mut String) {
         }
     }
     out.push('"');
-}
-
-/// A double as a value. JSON has no numbers for NaN and the infinities.
-pub(super) fn double_value(number: f64) -> Value {
-    if number.is_finite() { number.into() } else { java_double(number).into() }
-}
-
-/// The reverse of [`double_value`].
-pub(super) fn double_in(value: &Value) -> Option<f64> {
-    match value.as_str() {
-        Some(text @ ("NaN" | "Infinity" | "-Infinity")) => text.parse().ok(),
-        _ => value.as_f64(),
-    }
 }
 
 /// A number as Java's `Double.toString` prints it.

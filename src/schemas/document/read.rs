@@ -1,11 +1,13 @@
-//! Parses a JSON text, within limits of depth and memory.
+//! Reads a JSON text token by token, within limits of depth and memory.
 
-use std::collections::HashMap;
+use std::borrow::Cow;
 
-use super::Json;
+use super::{Json, write_string};
 use crate::SchemaError;
 use crate::decimal::Decimal;
 use crate::limits::{Budget, DEPTH_MAX, VALUE_DEPTH_MAX};
+use crate::printer::Printer;
+use crate::repeats::keep_last;
 
 /// The depth limit of a schema's JSON. An Avro record in a union takes four levels.
 const SCHEMA_DEPTH_MAX: usize = 4 * DEPTH_MAX + 8;
@@ -19,32 +21,38 @@ pub(crate) enum Comments {
 }
 
 pub(crate) fn read_schema(text: &str, comments: Comments) -> Result<Json, SchemaError> {
-    read(text, "the schema", comments, SCHEMA_DEPTH_MAX)
+    Reader::new(text, "the schema", comments, SCHEMA_DEPTH_MAX).whole(|reader| reader.tree(0))
 }
 
 pub(crate) fn read_payload(payload: &[u8]) -> Result<Json, SchemaError> {
-    let text = str::from_utf8(payload)
-        .map_err(|_| SchemaError::invalid("the record is not JSON: it is not UTF-8"))?;
-    read(text, "the record", Comments::Refused, VALUE_DEPTH_MAX)
+    Reader::of_payload(payload)?.whole(|reader| reader.tree(0))
 }
 
-fn read(
-    text: &str,
-    subject: &'static str,
-    comments: Comments,
-    depth_max: usize,
-) -> Result<Json, SchemaError> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let budget = Budget::for_payload(text.len());
-    let mut reader = Reader { text, rest: text, subject, comments, depth_max, budget };
-    let value = reader.value(0)?;
-    reader.skip_space()?;
-    if reader.rest.is_empty() { Ok(value) } else { Err(reader.expected("the end of the text")) }
+/// Prints a payload without white space. Its numbers keep their spelling.
+pub(crate) fn print_payload(payload: &[u8], out: Printer<'_>) -> Result<(), SchemaError> {
+    Reader::of_payload(payload)?.whole(|reader| reader.print(0, out))
 }
 
-struct Reader<'a> {
+/// A single value, or the beginning of an array or an object.
+pub(crate) enum Token<'a> {
+    Null,
+    Bool(bool),
+    /// A number, in its original spelling.
+    Number(&'a str),
+    String(Cow<'a, str>),
+    /// [`Reader::has_element`] tells whether an element follows.
+    Array,
+    /// [`Reader::next_name`] gives the name of each member.
+    Object,
+}
+
+/// A position in a text. A clone can read the same value again.
+#[derive(Clone)]
+pub(crate) struct Reader<'a> {
     text: &'a str,
     rest: &'a str,
+    /// Whether the last token has begun an array or an object, so that no comma may follow.
+    has_just_opened: bool,
     /// The name of the text in errors.
     subject: &'static str,
     comments: Comments,
@@ -52,7 +60,30 @@ struct Reader<'a> {
     budget: Budget,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(text: &'a str, subject: &'static str, comments: Comments, depth_max: usize) -> Self {
+        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let budget = Budget::for_payload(text.len());
+        Self { text, rest: text, has_just_opened: false, subject, comments, depth_max, budget }
+    }
+
+    pub(crate) fn of_payload(payload: &'a [u8]) -> Result<Self, SchemaError> {
+        let text = str::from_utf8(payload)
+            .map_err(|_| SchemaError::invalid("the record is not JSON: it is not UTF-8"))?;
+        Ok(Self::new(text, "the record", Comments::Refused, VALUE_DEPTH_MAX))
+    }
+
+    /// Lets `read` take one value, and checks that nothing follows it.
+    pub(crate) fn whole<T>(
+        mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, SchemaError>,
+    ) -> Result<T, SchemaError> {
+        let value = read(&mut self)?;
+        self.skip_space()?;
+        if self.rest.is_empty() { Ok(value) } else { Err(self.expected("the end of the text")) }
+    }
+
+    #[cold]
     fn expected(&self, thing: &str) -> SchemaError {
         let before = &self.text[..self.text.len() - self.rest.len()];
         let line = before.matches('\n').count() + 1;
@@ -64,6 +95,7 @@ impl Reader<'_> {
     }
 
     /// Consumes `word` if the rest of the text begins with it, and returns whether it did.
+    #[inline]
     fn take(&mut self, word: &str) -> bool {
         let Some(rest) = self.rest.strip_prefix(word) else { return false };
         self.rest = rest;
@@ -71,12 +103,15 @@ impl Reader<'_> {
     }
 
     /// Skips white space, and comments if they are allowed.
+    #[inline]
     fn skip_space(&mut self) -> Result<(), SchemaError> {
+        self.rest = self.rest.trim_ascii_start();
+        if self.comments == Comments::Allowed { self.skip_comments() } else { Ok(()) }
+    }
+
+    fn skip_comments(&mut self) -> Result<(), SchemaError> {
         loop {
-            self.rest = self.rest.trim_ascii_start();
-            if self.comments == Comments::Refused || !self.rest.starts_with('/') {
-                return Ok(());
-            } else if self.take("//") {
+            if self.take("//") {
                 self.rest = self.rest.split_once(['\n', '\r']).map_or("", |(_, rest)| rest);
             } else if self.take("/*") {
                 let end = self.rest.split_once("*/");
@@ -84,28 +119,35 @@ impl Reader<'_> {
             } else {
                 return Ok(());
             }
+            self.rest = self.rest.trim_ascii_start();
         }
     }
 
+    #[inline]
     fn take_after_space(&mut self, word: &str) -> Result<bool, SchemaError> {
         self.skip_space()?;
         Ok(self.take(word))
     }
 
-    fn value(&mut self, depth: usize) -> Result<Json, SchemaError> {
+    /// Reads the beginning of the next value, which is nested `depth` levels deep.
+    #[inline]
+    pub(crate) fn token(&mut self, depth: usize) -> Result<Token<'a>, SchemaError> {
         self.skip_space()?;
         if self.budget.spend(64).is_err() {
             return Err(SchemaError::too_large(format!("{} has too many values", self.subject)));
         }
         match self.rest.as_bytes().first() {
             Some(b'[' | b'{') if depth == self.depth_max => Err(self.too_deep()),
-            Some(b'[') => self.array(depth),
-            Some(b'{') => self.object(depth),
-            Some(b'"') => self.string().map(Json::String),
-            Some(b'-' | b'0'..=b'9') => self.number(),
-            _ if self.take("null") => Ok(Json::Null),
-            _ if self.take("true") => Ok(Json::Bool(true)),
-            _ if self.take("false") => Ok(Json::Bool(false)),
+            Some(bracket @ (b'[' | b'{')) => {
+                self.rest = &self.rest[1..];
+                self.has_just_opened = true;
+                Ok(if *bracket == b'[' { Token::Array } else { Token::Object })
+            }
+            Some(b'"') => self.string().map(Token::String),
+            Some(b'-' | b'0'..=b'9') => self.number().map(Token::Number),
+            _ if self.take("null") => Ok(Token::Null),
+            _ if self.take("true") => Ok(Token::Bool(true)),
+            _ if self.take("false") => Ok(Token::Bool(false)),
             _ => Err(self.expected("a value")),
         }
     }
@@ -117,57 +159,118 @@ impl Reader<'_> {
         ))
     }
 
-    fn array(&mut self, depth: usize) -> Result<Json, SchemaError> {
-        self.take("[");
-        let mut items = Vec::new();
-        while !self.is_closed("]", items.is_empty())? {
-            items.push(self.value(depth + 1)?);
-        }
-        Ok(Json::Array(items))
+    /// Reads the next value as a tree.
+    pub(crate) fn tree(&mut self, depth: usize) -> Result<Json, SchemaError> {
+        Ok(match self.token(depth)? {
+            Token::Null => Json::Null,
+            Token::Bool(value) => Json::Bool(value),
+            Token::Number(text) => Json::Number(text.to_owned()),
+            Token::String(text) => Json::String(text.into_owned()),
+            Token::Array => {
+                let mut items = Vec::new();
+                while self.has_element()? {
+                    items.push(self.tree(depth + 1)?);
+                }
+                Json::Array(items)
+            }
+            Token::Object => {
+                let mut entries = Vec::new();
+                while let Some(name) = self.next_name()? {
+                    entries.push((name.into_owned(), self.tree(depth + 1)?));
+                }
+                Json::Object(keep_last(entries))
+            }
+        })
     }
 
-    fn object(&mut self, depth: usize) -> Result<Json, SchemaError> {
-        self.take("{");
-        let mut entries = Vec::new();
-        while !self.is_closed("}", entries.is_empty())? {
-            entries.push((self.key()?, self.value(depth + 1)?));
+    /// Prints the next value.
+    fn print(&mut self, depth: usize, out: Printer<'_>) -> Result<(), SchemaError> {
+        match self.token(depth)? {
+            Token::Null => out.raw("null"),
+            Token::Bool(value) => out.scalar(value),
+            Token::Number(text) => out.raw(text),
+            Token::String(Cow::Borrowed(text)) => out.plain_string(text),
+            // Jackson has its own spelling of some escapes.
+            Token::String(Cow::Owned(text)) => {
+                let mut json = String::new();
+                write_string(&text, &mut json);
+                out.raw(&json);
+            }
+            Token::Array => {
+                let mut list = out.list();
+                while self.has_element()? {
+                    self.print(depth + 1, list.element())?;
+                }
+                list.end();
+            }
+            Token::Object => {
+                let mut object = out.map();
+                while let Some(name) = self.next_name()? {
+                    self.print(depth + 1, object.member(&name))?;
+                }
+                object.end();
+            }
         }
-        Ok(Json::Object(keep_last(entries)))
+        Ok(())
     }
 
-    /// Consumes the closing bracket and returns true, or consumes the comma before the next element.
-    fn is_closed(&mut self, bracket: &str, is_first: bool) -> Result<bool, SchemaError> {
+    /// Goes to the next element of an array, or past its end.
+    #[inline]
+    pub(crate) fn has_element(&mut self) -> Result<bool, SchemaError> {
+        self.goes_on("]")
+    }
+
+    /// Goes to the value of the next member of an object and returns its name, or goes past the object's end.
+    #[inline]
+    pub(crate) fn next_name(&mut self) -> Result<Option<Cow<'a, str>>, SchemaError> {
+        if !self.goes_on("}")? {
+            return Ok(None);
+        }
+        self.skip_space()?;
+        let name = self.string()?;
+        if self.take_after_space(":")? { Ok(Some(name)) } else { Err(self.expected("':'")) }
+    }
+
+    /// Consumes the comma before the next element and returns true, or consumes the closing bracket.
+    #[inline]
+    fn goes_on(&mut self, bracket: &str) -> Result<bool, SchemaError> {
+        let is_first = std::mem::take(&mut self.has_just_opened);
         if self.take_after_space(bracket)? {
-            Ok(true)
-        } else if is_first || self.take(",") {
             Ok(false)
+        } else if is_first || self.take(",") {
+            Ok(true)
         } else {
             Err(self.expected(&format!("',' or '{bracket}'")))
         }
     }
 
-    fn key(&mut self) -> Result<String, SchemaError> {
-        self.skip_space()?;
-        let key = self.string()?;
-        if self.take_after_space(":")? { Ok(key) } else { Err(self.expected("':'")) }
-    }
-
-    /// Reads a string in double quotes, and resolves its escapes.
-    fn string(&mut self) -> Result<String, SchemaError> {
+    /// Reads a string in double quotes. It is borrowed if it has no escapes.
+    #[inline]
+    fn string(&mut self) -> Result<Cow<'a, str>, SchemaError> {
         if !self.take("\"") {
             return Err(self.expected("a name in double quotes"));
         }
-        let mut text = String::new();
-        loop {
-            // Copy up to the next quote, backslash or control character.
-            let end = self.rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..b' '));
-            let (plain, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
-            text.push_str(plain);
-            self.rest = rest;
+        let plain = self.plain_run();
+        if self.take("\"") {
+            Ok(plain.into())
+        } else {
+            self.escaped_rest(plain.to_owned()).map(Cow::Owned)
+        }
+    }
 
-            if self.take("\"") {
-                return Ok(text);
-            } else if self.rest.starts_with("\\u") {
+    /// Consumes the text up to the next quote, backslash or control character.
+    #[inline]
+    fn plain_run(&mut self) -> &'a str {
+        let end = self.rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..b' '));
+        let (plain, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
+        self.rest = rest;
+        plain
+    }
+
+    /// Reads the rest of a string that begins with `text`, and resolves its escapes.
+    fn escaped_rest(&mut self, mut text: String) -> Result<String, SchemaError> {
+        while !self.take("\"") {
+            if self.rest.starts_with("\\u") {
                 self.unicode_escapes(&mut text)?;
             } else if self.take("\\") {
                 // Consume the escape's letter. The second list has the character for each letter.
@@ -180,7 +283,9 @@ impl Reader<'_> {
             } else {
                 return Err(self.expected("the closing quote"));
             }
+            text.push_str(self.plain_run());
         }
+        Ok(text)
     }
 
     /// Reads a run of `\uHHHH`, because two of them may be one character.
@@ -196,38 +301,28 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn number(&mut self) -> Result<Json, SchemaError> {
+    fn number(&mut self) -> Result<&'a str, SchemaError> {
         let is_part = |byte: &u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
         let (text, rest) = self.rest.split_at(self.rest.bytes().take_while(is_part).count());
-        let digits = text.strip_prefix('-').unwrap_or(text).as_bytes();
-        let has_leading_zero = matches!(digits, [b'0', b'0'..=b'9', ..]);
-        // Printing may add a few bytes, and the printed text must be readable too.
-        let is_short = |number: Decimal| {
-            text.len() < NUMBER_BYTES_MAX / 2 || number.to_string().len() <= NUMBER_BYTES_MAX
-        };
-        if has_leading_zero || !Decimal::parse(text).is_some_and(is_short) {
+        if !is_number(text) {
             return Err(self.expected("a number"));
         }
         self.rest = rest;
-        Ok(Json::Number(text.to_owned()))
+        Ok(text)
     }
 }
 
-/// Removes duplicate keys: a repeated key keeps its first position and gets its last value.
-fn keep_last(entries: Vec<(String, Json)>) -> Vec<(String, Json)> {
-    let mut first = HashMap::with_capacity(entries.len());
-    let mut places = Vec::with_capacity(entries.len());
-    for (key, _) in &entries {
-        let next = first.len();
-        places.push(*first.entry(key).or_insert(next));
+/// Whether `text` is a number as JSON spells it, and short enough.
+fn is_number(text: &str) -> bool {
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    if matches!(unsigned.as_bytes(), [b'0', b'0'..=b'9', ..]) {
+        return false;
     }
-
-    let mut kept = Vec::with_capacity(entries.len());
-    for (entry, place) in entries.into_iter().zip(places) {
-        match kept.get_mut(place) {
-            Some(earlier) => *earlier = entry,
-            None => kept.push(entry),
-        }
-    }
-    kept
+    // Printing may add a few bytes, and the printed text must be readable too.
+    let is_short = text.len() < NUMBER_BYTES_MAX / 2;
+    let are_digits = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
+    let is_plain = unsigned.as_bytes().splitn(2, |byte| *byte == b'.').all(are_digits);
+    (is_short && is_plain)
+        || Decimal::parse(text)
+            .is_some_and(|number| is_short || number.to_string().len() <= NUMBER_BYTES_MAX)
 }

@@ -30,7 +30,7 @@ mod vector_tests;
 
 use serde_json::Value;
 
-use crate::document::{Comments, Fractions, Json, read_payload, read_schema};
+use crate::document::{Comments, Fractions, Json, read_schema};
 use crate::mismatch::short;
 use crate::{Incompatibility, Policy, Reference, SchemaError, Strictness};
 use model::{Id, Kind, Node};
@@ -114,11 +114,6 @@ impl JsonSchema {
 
     pub(super) fn incompatibilities(&self, writer: &Self, policy: Policy) -> Vec<Incompatibility> {
         compare::compare(self, writer, policy)
-    }
-
-    /// Decodes without validating: people must be able to see an invalid record.
-    pub(super) fn decode(&self, payload: &[u8]) -> Result<Value, SchemaError> {
-        read_payload(payload).map(Json::into_value)
     }
 
     pub(super) fn validate(&self, value: &Value) -> Result<(), SchemaError> {

@@ -3,15 +3,18 @@
 //! Only types count: a record is not validated. The properties that an open object does not declare go together into
 //! one more member, as JSON. So does a value that may have several types.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::JsonSchema;
 use super::model::{Additional, Criterion, Id, Kind, Object, Rules, Typed};
 use crate::SchemaError;
 use crate::decimal::Decimal;
-use crate::document::{Fractions, Json, read_payload};
+use crate::document::{Fractions, Json, Reader, Token};
+use crate::given::Name;
 use crate::limits::Budget;
 use crate::mismatch::{Mismatch, short};
+use crate::repeats::keep_last;
 use crate::typed::{Cell, Meaning, Member, Scalar, Shape, Walk};
 
 /// The name of the member for undeclared properties, and its key.
@@ -119,12 +122,13 @@ fn combined(criterion: Criterion, mut shapes: Vec<Shape>) -> Shape {
 
 /// Decodes a payload. A value within it that does not fit its type becomes null, and the text then
 /// names the first such value.
-pub(crate) fn cell(
+pub(crate) fn cell<'a>(
     shape: &Shape,
-    payload: &[u8],
-) -> Result<(Cell<'static>, Option<String>), SchemaError> {
+    payload: &'a [u8],
+) -> Result<(Cell<'a>, Option<String>), SchemaError> {
     let mut converter = Converter { budget: Budget::for_payload(payload.len()), flaw: None };
-    let cell = converter.convert(shape, read_payload(payload)?)?;
+    let cell =
+        Reader::of_payload(payload)?.whole(|reader| Ok(converter.fitting(shape, reader, 0)?))??;
     Ok((cell, converter.flaw))
 }
 
@@ -136,80 +140,124 @@ struct Converter {
 }
 
 impl Converter {
-    /// Converts a JSON value to a cell of the given `shape`. Null fits every shape.
-    fn convert(&mut self, shape: &Shape, json: Json) -> Result<Cell<'static>, Mismatch> {
+    /// Converts the next value like [`Self::convert`], and consumes it even if it does not fit its
+    /// shape. That is the inner error. The outer one is for a payload that cannot be read.
+    fn fitting<'a>(
+        &mut self,
+        shape: &Shape,
+        reader: &mut Reader<'a>,
+        depth: usize,
+    ) -> Result<Result<Cell<'a>, Mismatch>, Mismatch> {
+        let start = reader.clone();
+        match self.convert(shape, reader, depth) {
+            Ok(cell) => Ok(Ok(cell)),
+            Err(error) if error.is_fatal() => Err(error),
+            Err(error) => {
+                // If the error was one of the syntax, it comes again.
+                *reader = start;
+                reader.tree(depth)?;
+                Ok(Err(error))
+            }
+        }
+    }
+
+    /// Converts the next value, which is nested `depth` levels deep, to a cell of the given `shape`.
+    /// Null fits every shape.
+    fn convert<'a>(
+        &mut self,
+        shape: &Shape,
+        reader: &mut Reader<'a>,
+        depth: usize,
+    ) -> Result<Cell<'a>, Mismatch> {
+        if *shape == Shape::Json {
+            return Ok(json_cell(&reader.tree(depth)?));
+        }
         let wrong =
             || Mismatch::new("the value has another type than in the schema, or is too large");
-        Ok(match (shape, json) {
-            (_, Json::Null) => Cell::Null,
-            (Shape::Json, json) => Cell::Bytes(json.print(Fractions::Spelled).into_bytes().into()),
-            (Shape::Scalar(Scalar::Boolean), Json::Bool(value)) => Cell::Long(value.into()),
-            (Shape::Scalar(Scalar::String), Json::String(text)) => {
-                Cell::Bytes(text.into_bytes().into())
-            }
-            (Shape::Scalar(Scalar::Long), Json::Number(text)) => {
+        Ok(match (shape, reader.token(depth)?) {
+            (_, Token::Null) => Cell::Null,
+            (Shape::Scalar(Scalar::Boolean), Token::Bool(value)) => Cell::Long(value.into()),
+            (Shape::Scalar(Scalar::String), Token::String(text)) => text_cell(text),
+            (Shape::Scalar(Scalar::Long), Token::Number(text)) => {
                 // JSON Schema counts `1.0` and `1e3` as integers too.
                 let number = text
                     .parse()
                     .ok()
-                    .or_else(|| Decimal::parse(&text)?.unscaled(0)?.try_into().ok());
+                    .or_else(|| Decimal::parse(text)?.unscaled(0)?.try_into().ok());
                 Cell::Long(number.ok_or_else(wrong)?)
             }
-            (Shape::Scalar(Scalar::Double), Json::Number(text)) => Cell::Double(
+            (Shape::Scalar(Scalar::Double), Token::Number(text)) => Cell::Double(
                 text.parse().ok().filter(|number: &f64| number.is_finite()).ok_or_else(wrong)?,
             ),
             // JSON has no such numbers, so Java writes them as texts.
-            (Shape::Scalar(Scalar::Double), Json::String(text)) => match text.as_str() {
+            (Shape::Scalar(Scalar::Double), Token::String(text)) => match &*text {
                 "NaN" => Cell::Double(f64::NAN),
                 "Infinity" => Cell::Double(f64::INFINITY),
                 "-Infinity" => Cell::Double(f64::NEG_INFINITY),
                 _ => return Err(wrong()),
             },
-            (Shape::List(element), Json::Array(items)) => {
-                let items = items.into_iter().map(|item| self.convert(element, item));
-                Cell::Items(items.collect::<Result<_, _>>()?)
-            }
-            (Shape::Map(_, shape), Json::Object(entries)) => {
-                // The cell of a map has its keys and values in turns.
+            (Shape::List(element), Token::Array) => {
                 let mut items = Vec::new();
-                for (key, value) in entries {
-                    items.extend([Cell::text(key), self.convert(shape, value)?]);
+                while reader.has_element()? {
+                    items.push(self.convert(element, reader, depth + 1)?);
                 }
                 Cell::Items(items)
             }
-            (Shape::Struct(members), Json::Object(entries)) => self.object(members, entries)?,
+            (Shape::Map(_, shape), Token::Object) => {
+                let mut entries = Vec::new();
+                while let Some(key) = reader.next_name()? {
+                    entries.push((Name(key), self.convert(shape, reader, depth + 1)?));
+                }
+                // The cell of a map has its keys and values in turns.
+                let entries = keep_last(entries).into_iter();
+                Cell::Items(
+                    entries.flat_map(|(Name(key), value)| [text_cell(key), value]).collect(),
+                )
+            }
+            (Shape::Struct(members), Token::Object) => self.object(members, reader, depth + 1)?,
             _ => return Err(wrong()),
         })
     }
 
-    /// Converts an object to the cell of a struct. If the schema allows undeclared properties, the
-    /// struct has an extra last member (`is_other`), which takes them all as one JSON text.
-    /// Otherwise they are left out. The declared members are sorted by name.
-    fn object(
+    /// Converts the members of an object to the cell of a struct. If the schema allows undeclared
+    /// properties, the struct has an extra last member (`is_other`), which takes them all as one JSON
+    /// text. Otherwise they are left out. The declared members are sorted by name.
+    fn object<'a>(
         &mut self,
         members: &[Member],
-        entries: Vec<(String, Json)>,
-    ) -> Result<Cell<'static>, Mismatch> {
+        reader: &mut Reader<'a>,
+        depth: usize,
+    ) -> Result<Cell<'a>, Mismatch> {
         self.budget.spend(size_of::<Cell<'_>>() * members.len())?;
         let is_open = members.last().is_some_and(is_other);
         let declared = if is_open { &members[..members.len() - 1] } else { members };
 
         let mut items = vec![Cell::Null; members.len()];
         let mut others = Vec::new();
-        for (name, value) in entries {
-            match declared.binary_search_by(|member| member.name.cmp(&name)) {
-                Ok(index) => match self.convert(&declared[index].shape, value) {
-                    Ok(cell) => items[index] = cell,
-                    Err(error) if error.is_fatal() => return Err(error.within(&name)),
-                    Err(error) => self.leave_out(&name, error),
-                },
-                Err(_) if is_open => others.push((name, value)),
-                Err(_) => self.leave_out(&name, Mismatch::new("the schema has no such property")),
-            }
+        while let Some(name) = reader.next_name()? {
+            // Most names differ in their first bytes, which a loop compares sooner than a call of `memcmp`.
+            let Ok(index) =
+                declared.binary_search_by(|member| member.name.bytes().cmp(name.bytes()))
+            else {
+                let value = reader.tree(depth)?;
+                if is_open {
+                    others.push((name.into_owned(), value));
+                } else {
+                    self.leave_out(&name, Mismatch::new("the schema has no such property"));
+                }
+                continue;
+            };
+            let cell = self
+                .fitting(&declared[index].shape, reader, depth)
+                .map_err(|error| error.within(&name))?;
+            items[index] = cell.unwrap_or_else(|why| {
+                self.leave_out(&name, why);
+                Cell::Null
+            });
         }
 
         if !others.is_empty() {
-            items[declared.len()] = self.convert(&Shape::Json, Json::Object(others))?;
+            items[declared.len()] = json_cell(&Json::Object(keep_last(others)));
         }
         Ok(Cell::Items(items))
     }
@@ -220,4 +268,16 @@ impl Converter {
             format!("{} is left out: {}", short(name), SchemaError::from(why).message)
         });
     }
+}
+
+fn text_cell(text: Cow<'_, str>) -> Cell<'_> {
+    Cell::Bytes(match text {
+        Cow::Borrowed(text) => text.as_bytes().into(),
+        Cow::Owned(text) => text.into_bytes().into(),
+    })
+}
+
+/// The cell for a column of JSON texts.
+fn json_cell(json: &Json) -> Cell<'static> {
+    if *json == Json::Null { Cell::Null } else { text_cell(json.print(Fractions::Spelled).into()) }
 }

@@ -1,10 +1,10 @@
 //! From Protobuf's JSON mapping to a payload. A field may have its name from the schema or its name in JSON.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::names::{Kind, Scope};
 use super::table::{FieldInfo, Special};
@@ -12,28 +12,31 @@ use super::tree::Scalar;
 use super::wire::Raw;
 use super::{Result, invalid, time};
 use crate::SchemaError;
-use crate::document::double_in;
+use crate::given::{Given, Member};
 use crate::limits::VALUE_DEPTH_MAX;
 
-pub(super) fn record(scope: Scope<'_>, value: &Value) -> Result<Vec<u8>> {
+pub(super) fn record(scope: Scope<'_>, value: &Given<'_>) -> Result<Vec<u8>> {
     message(scope, value, 1).map_err(|mut error| {
         error.message = format!("the value is not a valid '{}': {error}", scope.full_name());
         error
     })
 }
 
-fn expected<T>(wanted: &str, value: &Value) -> Result<T> {
+fn expected<T>(wanted: &str, value: &Given<'_>) -> Result<T> {
     let found = match value {
-        Value::Array(_) => "an array".to_owned(),
-        Value::Object(_) => "an object".to_owned(),
-        single => single.to_string(),
+        Given::Array(_) => "an array".to_owned(),
+        Given::Object(_) => "an object".to_owned(),
+        Given::Null => "null".to_owned(),
+        Given::Bool(value) => value.to_string(),
+        Given::Number(number) => number.to_string(),
+        Given::String(text) => Value::from(&**text).to_string(),
     };
     invalid(format!("expected {wanted}, but found {found:.100}"))
 }
 
 /// Encodes `value` as the message `scope`. Well-known types have special forms in JSON, such as a
 /// text for a `Timestamp`. Each such form is turned into the fields of its message.
-fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
+fn message(scope: Scope<'_>, value: &Given<'_>, depth: usize) -> Result<Vec<u8>> {
     if depth >= VALUE_DEPTH_MAX {
         return invalid(format!("it is nested more than {VALUE_DEPTH_MAX} deep"));
     }
@@ -41,7 +44,8 @@ fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
     // Encodes a timestamp or a duration, or fails with a description of the wanted text.
     let encode_seconds_and_nanos = |parsed: Option<(i64, i64)>, wanted: &str| match parsed {
         Some((seconds, nanos)) => {
-            fields(scope, vec![("seconds", &seconds.into()), ("nanos", &nanos.into())], depth)
+            let [seconds, nanos] = [seconds, nanos].map(|number| Given::Number(number.into()));
+            fields(scope, vec![("seconds", &seconds), ("nanos", &nanos)], depth)
         }
         None => expected(wanted, value),
     };
@@ -51,19 +55,19 @@ fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
         (Some(Special::Wrapper(name)), _) => fields(scope, vec![(name, value)], depth),
         (Some(Special::Value), _) => {
             let name = match value {
-                Value::Null => "null_value",
-                Value::Bool(_) => "bool_value",
-                Value::Number(_) => "number_value",
-                Value::String(_) => "string_value",
-                Value::Array(_) => "list_value",
-                Value::Object(_) => "struct_value",
+                Given::Null => "null_value",
+                Given::Bool(_) => "bool_value",
+                Given::Number(_) => "number_value",
+                Given::String(_) => "string_value",
+                Given::Array(_) => "list_value",
+                Given::Object(_) => "struct_value",
             };
             fields(scope, vec![(name, value)], depth)
         }
-        (Some(Special::Any), Value::Object(object)) if !object.is_empty() => {
+        (Some(Special::Any), Given::Object(object)) if !object.is_empty() => {
             any(scope, object, depth)
         }
-        (_, Value::Object(object)) => fields(scope, members(object), depth),
+        (_, Given::Object(object)) => fields(scope, members(object), depth),
         (Some(Special::Timestamp), _) => encode_seconds_and_nanos(
             value.as_str().and_then(time::parse_timestamp),
             "a time like 2025-01-31T12:00:00Z",
@@ -72,16 +76,17 @@ fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
             value.as_str().and_then(time::parse_duration),
             "a duration like 1.5s",
         ),
-        (Some(Special::FieldMask), Value::String(text)) => {
-            let paths = text.split(',').filter(|path| !path.is_empty()).map(snake_case).collect();
+        (Some(Special::FieldMask), Given::String(text)) => {
+            let paths = text.split(',').filter(|path| !path.is_empty()).map(snake_case);
+            let paths = Given::Array(paths.map(|path| Given::String(path.into())).collect());
             fields(scope, vec![("paths", &paths)], depth)
         }
         _ => expected("an object", value),
     }
 }
 
-fn members(object: &Map<String, Value>) -> Vec<(&str, &Value)> {
-    object.iter().map(|(name, value)| (name.as_str(), value)).collect()
+fn members<'a>(object: &'a [Member<'a>]) -> Vec<(&'a str, &'a Given<'a>)> {
+    object.iter().map(|(name, value)| (&**name, value)).collect()
 }
 
 fn snake_case(path: &str) -> String {
@@ -98,11 +103,13 @@ fn snake_case(path: &str) -> String {
 /// Encodes a `google.protobuf.Any`, which packs a message with the URL of its type. The fields of
 /// that message stand beside `@type`, but the special form of a well-known type is in `value`. If
 /// the schema lacks the type, the object must have just `@type` and a `value` in base64.
-fn any(scope: Scope<'_>, object: &Map<String, Value>, depth: usize) -> Result<Vec<u8>> {
-    let Some(url) = object.get("@type").and_then(Value::as_str) else {
+fn any(scope: Scope<'_>, object: &[Member<'_>], depth: usize) -> Result<Vec<u8>> {
+    let member =
+        |wanted: &str| object.iter().find(|(name, _)| **name == *wanted).map(|(_, value)| value);
+    let Some(url) = member("@type").and_then(Given::as_str) else {
         return invalid("an Any needs '@type' with the URL of its type");
     };
-    let bytes = match (scope.packed_type(url), object.get("value")) {
+    let bytes = match (scope.packed_type(url), member("value")) {
         (Some(packed), _) if packed.table().special.is_none() => {
             let mut content = members(object);
             content.retain(|(name, _)| *name != "@type");
@@ -125,11 +132,11 @@ fn any(scope: Scope<'_>, object: &Map<String, Value>, depth: usize) -> Result<Ve
 }
 
 /// Encodes the members of a JSON object in the order of their Protobuf field numbers.
-fn fields(scope: Scope<'_>, members: Vec<(&str, &Value)>, depth: usize) -> Result<Vec<u8>> {
+fn fields(scope: Scope<'_>, members: Vec<(&str, &Given<'_>)>, depth: usize) -> Result<Vec<u8>> {
     // `given` has the values by field number, and `chosen` the member given for each oneof.
     let table = scope.table();
     let mut given = BTreeMap::new();
-    let mut chosen = HashMap::new();
+    let mut chosen = BTreeMap::new();
     for (name, value) in members {
         let Some(field_info) = table.field_named(name) else {
             return invalid(format!("'{}' has no field '{name:.100}'", scope.full_name()));
@@ -176,7 +183,7 @@ fn holds_null(scope: Scope<'_>, field_info: &FieldInfo) -> bool {
 fn field(
     scope: Scope<'_>,
     field_info: &FieldInfo,
-    value: &Value,
+    value: &Given<'_>,
     depth: usize,
     out: &mut Vec<u8>,
 ) -> Result<()> {
@@ -188,15 +195,15 @@ fn field(
     let mut buffer = Vec::new();
     if let Some(key_type) = field_info.map_key {
         // A map is a repeated message with the key as field 1 and the value as field 2.
-        let Value::Object(entries) = value else { return expected("an object", value) };
+        let Given::Object(entries) = value else { return expected("an object", value) };
         for (key, value) in entries {
             let mut entry = Vec::new();
-            scalar(key_type, &key.as_str().into(), &mut buffer)?.put(1, &mut entry);
+            scalar(key_type, &Given::String((**key).into()), &mut buffer)?.put(1, &mut entry);
             single(scope, field_info.kind, value, depth + 1, &mut buffer)?.put(2, &mut entry);
             put(Raw::Bytes(&entry));
         }
     } else if field_info.is_repeated {
-        let Value::Array(elements) = value else { return expected("an array", value) };
+        let Given::Array(elements) = value else { return expected("an array", value) };
         let mut packed = Vec::new();
         for element in elements {
             let raw = single(scope, field_info.kind, element, depth + 1, &mut buffer)?;
@@ -218,7 +225,7 @@ fn field(
 fn single<'a>(
     scope: Scope<'_>,
     kind: Kind,
-    value: &'a Value,
+    value: &'a Given<'_>,
     depth: usize,
     buffer: &'a mut Vec<u8>,
 ) -> Result<Raw<'a>> {
@@ -245,7 +252,7 @@ fn single<'a>(
 }
 
 /// Converts `value` to the wire form of a scalar type. `buffer` holds decoded `bytes`.
-fn scalar<'a>(scalar: Scalar, value: &'a Value, buffer: &'a mut Vec<u8>) -> Result<Raw<'a>> {
+fn scalar<'a>(scalar: Scalar, value: &'a Given<'_>, buffer: &'a mut Vec<u8>) -> Result<Raw<'a>> {
     // An integer may be given as a JSON number or as a string.
     let int32 = || i32::try_from(read_integer(value)?).ok();
     let int64 = || i64::try_from(read_integer(value)?).ok();
@@ -284,10 +291,10 @@ fn scalar<'a>(scalar: Scalar, value: &'a Value, buffer: &'a mut Vec<u8>) -> Resu
 }
 
 /// A whole number, also as a string or with an exponent. A float from 2^53 on may lack digits, and is refused.
-fn read_integer(value: &Value) -> Option<i128> {
+fn read_integer(value: &Given<'_>) -> Option<i128> {
     let exact = match value {
-        Value::String(text) => text.parse().ok(),
-        _ => value.as_i64().map(i128::from).or(value.as_u64().map(i128::from)),
+        Given::String(text) => text.parse().ok(),
+        _ => value.as_number()?.as_i128(),
     };
     if exact.is_some() {
         return exact;
@@ -297,13 +304,14 @@ fn read_integer(value: &Value) -> Option<i128> {
     is_whole.then_some(number as i128)
 }
 
-fn float(value: &Value) -> Option<f64> {
-    double_in(value)
+fn float(value: &Given<'_>) -> Option<f64> {
+    value
+        .as_double()
         .or_else(|| value.as_str()?.parse().ok().filter(|number: &f64| number.is_finite()))
 }
 
 /// Bytes in either alphabet of base64, with or without padding.
-fn base64(value: &Value) -> Result<Vec<u8>> {
+fn base64(value: &Given<'_>) -> Result<Vec<u8>> {
     let bytes = value.as_str().and_then(|text| {
         let standard = text.trim_end_matches('=').replace('-', "+").replace('_', "/");
         STANDARD_NO_PAD.decode(standard).ok()
@@ -317,7 +325,7 @@ mod tests {
 
     #[test]
     fn an_integer_is_never_rounded() {
-        let read = |json: &str| read_integer(&serde_json::from_str::<Value>(json).unwrap());
+        let read = |json: &str| read_integer(&serde_json::from_str::<Given<'_>>(json).unwrap());
         assert_eq!(read("9007199254740993"), Some(9_007_199_254_740_993));
         assert_eq!((read("9007199254740993.0"), read("1e3")), (None, Some(1_000)));
     }

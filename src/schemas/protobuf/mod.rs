@@ -6,7 +6,7 @@
 //!    `check_imports` and `check_options`.
 //! 3. Writing: `print`, `normalize`, `to_descriptor`. `option_bytes` reads and writes the options of descriptors.
 //! 4. `compare`: compatibility.
-//! 5. Records: `wire`, `table`, `decode`, `encode`, `time`. `tags` and `mask` hide tagged fields.
+//! 5. Records: `wire`, `table`, `occurrences`, `decode`, `encode`, `time`. `tags` and `mask` hide tagged fields.
 //!
 //! Invariants:
 //! * Every syntax tree comes from a text whose size and depth `outline` has checked; a descriptor is printed and
@@ -27,6 +27,7 @@ mod from_text;
 pub(crate) mod mask;
 mod names;
 mod normalize;
+mod occurrences;
 mod option_bytes;
 mod outline;
 mod print;
@@ -49,6 +50,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use serde_json::Value;
 
+use crate::given::Given;
 use crate::record_names::Named;
 use crate::{Incompatibility, Reference, SchemaError, Strictness};
 use names::{Names, Scope};
@@ -228,15 +230,16 @@ impl ProtobufSchema {
         check_imports::used_types(self)
     }
 
-    pub(super) fn decode(&self, indexes: &[i32], payload: &[u8]) -> Result<Value> {
-        decode::record(self.message_at(indexes)?, payload)
-    }
-
     pub(super) fn sample(&self, indexes: &[i32]) -> Option<Value> {
         sample::message(self.message_at(indexes).ok()?, 0, &Default::default())
     }
 
-    pub(super) fn encode(&self, indexes: &[i32], value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    pub(super) fn encode(
+        &self,
+        indexes: &[i32],
+        value: &Given<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<()> {
         out.extend(encode::record(self.message_at(indexes)?, value)?);
         Ok(())
     }

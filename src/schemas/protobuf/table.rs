@@ -1,6 +1,6 @@
 //! The fields of a message or the constants of an enum, resolved and indexed, so that a record costs no search.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use super::names::{Kind, Scope};
 use super::tree::{Field, File, Label, Literal, Scalar, Setting, camel_case, option, word};
@@ -15,7 +15,7 @@ pub(super) struct Table {
     pub(super) required: Vec<usize>,
     pub(super) special: Option<Special>,
     /// The index of a field or an enum constant by number. Of two aliases the first counts.
-    pub(super) by_number: HashMap<i32, usize>,
+    pub(super) by_number: BTreeMap<i32, usize>,
     /// The index of a field or a constant by name. A field is also listed under its JSON name.
     pub(super) by_name: HashMap<String, usize>,
 }
@@ -100,6 +100,13 @@ impl Table {
             table.fields.push(field_info);
         }
         table
+    }
+
+    /// The field with this number, and its index.
+    #[inline]
+    pub(super) fn field_numbered(&self, number: i32) -> Option<(usize, &FieldInfo)> {
+        let index = *self.by_number.get(&number)?;
+        Some((index, self.fields.get(index)?))
     }
 
     pub(super) fn field_named(&self, name: &str) -> Option<&FieldInfo> {

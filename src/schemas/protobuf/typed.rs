@@ -2,13 +2,14 @@
 //!
 //! A field with presence is null when it is absent, and any other has its zero.
 
-use super::decode::{Decoder, VALUE_BYTES, each_element, zigzag};
+use super::decode::{Decoder, VALUE_BYTES, integer};
 use super::names::{Kind, Scope};
+use super::occurrences::{Entry, Occurrence, each_element, last, only};
 use super::table::{FieldInfo, Special};
 use super::tree::{Field, Literal, Scalar as Declared};
 use super::wire::Raw;
 use super::{ProtobufSchema, Result, invalid};
-
+use crate::printer::{Extent, print};
 use crate::typed::{Cell, Meaning, Member, Scalar, Shape, Walk};
 
 impl ProtobufSchema {
@@ -27,7 +28,8 @@ impl ProtobufSchema {
     ) -> Result<(Cell<'a>, Option<String>)> {
         let scope = self.message_at(indexes)?;
         let mut decoder = Decoder::for_payload(payload);
-        let cell = decoder.cell(scope, Kind::Message(scope.id), shape, &[Raw::Bytes(payload)])?;
+        let cell =
+            decoder.cell(scope, Kind::Message(scope.id), shape, &only(Raw::Bytes(payload)))?;
         Ok((cell, decoder.unknown.map(|number| format!("its field {number} is not in its schema"))))
     }
 }
@@ -123,17 +125,11 @@ fn single(declared: Declared, raw: Raw<'_>) -> Result<Cell<'_>> {
     Ok(match declared {
         Declared::Double => Cell::Double(f64::from_bits(bits)),
         Declared::Float => Cell::Double(f32::from_bits(bits as u32).into()),
-        Declared::Int32 | Declared::Sfixed32 => Cell::Long((bits as i32).into()),
-        Declared::Uint32 | Declared::Fixed32 => Cell::Long((bits as u32).into()),
-        Declared::Sint32 => Cell::Long(zigzag((bits as u32).into())),
-        Declared::Int64 | Declared::Sfixed64 => Cell::Long(bits as i64),
         Declared::Uint64 | Declared::Fixed64 => Cell::Decimal(bits.into()),
-        Declared::Sint64 => Cell::Long(zigzag(bits)),
         Declared::Bool => Cell::Long((bits != 0).into()),
-        Declared::String if str::from_utf8(raw.bytes()).is_err() => {
-            return invalid("a string is not UTF-8");
-        }
-        Declared::String | Declared::Bytes => Cell::Bytes(raw.bytes().into()),
+        Declared::String => Cell::Bytes(raw.text()?.as_bytes().into()),
+        Declared::Bytes => Cell::Bytes(raw.bytes().into()),
+        _ => Cell::Long(integer(declared, raw) as i64),
     })
 }
 
@@ -146,10 +142,10 @@ impl Decoder {
         scope: Scope<'a>,
         kind: Kind,
         shape: &Shape,
-        values: &[Raw<'a>],
+        values: &[Occurrence<'a>],
     ) -> Result<Cell<'a>> {
         self.budget.spend(VALUE_BYTES)?;
-        let raw = values.last().copied().unwrap_or(kind.zero());
+        let raw = last(kind, values);
         match (kind, shape) {
             (Kind::Scalar(declared), Shape::Scalar(_)) => single(declared, raw),
             (Kind::Enum(id), Shape::Scalar(_)) => {
@@ -168,52 +164,58 @@ impl Decoder {
                 let table = scope.at(id).table();
                 self.budget.spend(size_of::<Cell<'_>>() * members.len())?;
                 let mut items = vec![Cell::Null; members.len()];
-                for (index, values) in self.group_by_field(table, values)? {
-                    items[index] =
-                        self.field(scope, &table.fields[index], &members[index].shape, &values)?;
+                for (index, values) in self.fields(scope.at(id), values, 0)?.iter() {
+                    items[index] = self.field_cell(
+                        scope,
+                        &table.fields[index],
+                        &members[index].shape,
+                        values,
+                    )?;
                 }
                 Ok(Cell::Items(items))
             }
             // Everything else goes into a column of JSON texts.
-            _ => self.single(scope, kind, values, 0).map(Cell::text),
+            _ => print(Extent::Whole, 0, |out| self.single(scope, kind, values, 0, out))
+                .map(Cell::text),
         }
     }
 
     /// Decodes a field, which may be a map or a list, from its occurrences in the payload.
-    fn field<'a>(
+    fn field_cell<'a>(
         &mut self,
         scope: Scope<'a>,
         field_info: &FieldInfo,
         shape: &Shape,
-        values: &[Raw<'a>],
+        values: &[Occurrence<'a>],
     ) -> Result<Cell<'a>> {
         let kind = field_info.kind;
         match (shape, field_info.map_key) {
             (Shape::Map(_, shape), Some(key_type)) => {
                 let entries = values.iter().map(|entry| {
-                    let (key, values) = self.entry(key_type, kind, *entry)?;
+                    let Entry { key, values } =
+                        Entry::read(key_type, kind, entry.raw, &mut self.budget)?;
                     Ok([single(key_type, key)?, self.cell(scope, kind, shape, &values)?])
                 });
                 entries.collect::<Result<_>>().map(Cell::map)
             }
             (Shape::List(shape), _) => {
-                each_element(kind, values, |raw| self.cell(scope, kind, shape, &[raw]))
-                    .map(Cell::Items)
+                let mut items = Vec::new();
+                each_element(kind, values, |value| {
+                    self.cell(scope, kind, shape, value).map(|cell| items.push(cell))
+                })?;
+                Ok(Cell::Items(items))
             }
             _ => self.cell(scope, kind, shape, values),
         }
     }
 
     /// A timestamp, or the value of a wrapper.
-    fn well_known<'a>(&mut self, scope: Scope<'a>, parts: &[Raw<'a>]) -> Result<Cell<'a>> {
+    fn well_known<'a>(&mut self, scope: Scope<'a>, parts: &[Occurrence<'a>]) -> Result<Cell<'a>> {
         let table = scope.table();
-        let by_column = self.group_by_field(table, parts)?;
-        let last = |field_info| {
-            by_column
-                .get(&field_info)
-                .and_then(|values| values.last())
-                .copied()
-                .unwrap_or(Raw::int(0))
+        let fields = self.fields(scope, parts, 0)?;
+        let last = |wanted| {
+            let field = fields.iter().find(|(index, _)| *index == wanted);
+            field.and_then(|(_, values)| values.last()).map_or(Raw::int(0), |value| value.raw)
         };
         if let (Some(Special::Wrapper(_)), [FieldInfo { kind: Kind::Scalar(declared), .. }]) =
             (table.special, table.fields.as_slice())

@@ -61,6 +61,10 @@ impl<'a> Raw<'a> {
         }
     }
 
+    pub(super) fn text(self) -> Result<&'a str> {
+        str::from_utf8(self.bytes()).or_else(|_| invalid("a string is not UTF-8"))
+    }
+
     /// Appends the value as a field.
     pub(super) fn put(self, number: i32, out: &mut Vec<u8>) {
         let tag = u64::from(number.unsigned_abs()) << 3;
@@ -91,6 +95,7 @@ pub(super) struct Input<'a>(pub(super) &'a [u8]);
 
 impl<'a> Input<'a> {
     /// The next field with its number.
+    #[inline]
     pub(super) fn field(&mut self) -> Result<Option<(i32, Raw<'a>)>> {
         if self.0.is_empty() {
             return Ok(None);
@@ -106,6 +111,7 @@ impl<'a> Input<'a> {
     }
 
     /// A value without a tag.
+    #[inline]
     pub(super) fn bare(&mut self, wire_type: u64) -> Result<Raw<'a>> {
         Ok(match wire_type {
             0 => Raw::Varint(self.varint()?),
@@ -119,6 +125,7 @@ impl<'a> Input<'a> {
         })
     }
 
+    #[inline]
     fn tag(&mut self) -> Result<(i32, u64)> {
         let tag = self.varint()?;
         match i32::try_from(tag >> 3) {
@@ -158,7 +165,17 @@ impl<'a> Input<'a> {
         }
     }
 
+    #[inline]
     fn varint(&mut self) -> Result<u64> {
+        // Most tags and lengths have one byte.
+        if let [byte @ ..0x80, rest @ ..] = self.0 {
+            self.0 = rest;
+            return Ok(u64::from(*byte));
+        }
+        self.long_varint()
+    }
+
+    fn long_varint(&mut self) -> Result<u64> {
         let mut bits = 0;
         for shift in (0..64).step_by(7) {
             let byte = self.take(1)?[0];
@@ -170,6 +187,7 @@ impl<'a> Input<'a> {
         invalid("a number has more than 10 bytes")
     }
 
+    #[inline]
     fn take(&mut self, length: u64) -> Result<&'a [u8]> {
         let parts = usize::try_from(length).ok().and_then(|length| self.0.split_at_checked(length));
         let Some((taken, rest)) = parts else { return invalid("the data ends inside a field") };
@@ -217,5 +235,5 @@ impl<'a> Fields<'a> {
 }
 
 pub(super) fn text(value: Raw<'_>) -> Result<String> {
-    String::from_utf8(value.bytes().to_vec()).or_else(|_| invalid("a string is not UTF-8"))
+    value.text().map(str::to_owned)
 }

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use crate::Result;
 use vltava_protocol::random::entropy;
 use vltava_protocol::wire::varint::{take_unsigned, write_varlong};
-use vltava_schemas::{Format, Schema, Strictness};
+use vltava_schemas::catalog::Style;
+use vltava_schemas::{Extent, Format, Schema, Strictness};
 
 const MAGIC: &[u8] = b"Obj\x01";
 const SYNC_BYTES: usize = 16;
@@ -98,7 +99,8 @@ pub(super) fn read<T: DeserializeOwned>(file: &[u8]) -> Result<Vec<T>> {
         unpack(compression, read_sized(rest)?, &mut array)?;
         array.push(0);
         *rest = rest.strip_prefix(sync).ok_or(DAMAGED)?;
-        records.extend(serde_json::from_value::<Vec<T>>(codec.decode_readable(&[], &array)?)?);
+        let json = codec.print(&[], &array, Style::Readable, Extent::Whole)?;
+        records.extend(serde_json::from_str::<Vec<T>>(&json)?);
     }
     Ok(records)
 }

@@ -311,7 +311,7 @@ async fn decode_with(
             records[index][part.name()]["schema"] =
                 match readers.decode((&topic, part), header.as_deref(), &data, Style::Readable) {
                     Ok(decoded) => {
-                        let mut shown = piece(decoded.value.to_string().as_bytes(), bytes_max);
+                        let mut shown = piece(decoded.value.as_bytes(), bytes_max);
                         shown["id"] = id_text(decoded.id).into();
                         shown["type"] = decoded.format.name().into();
                         if let Some(subject) = decoded.qualified_subject {

@@ -232,7 +232,7 @@ fn part_to_json(
             (Part::Key, None, Ok(text)) if !text.starts_with(['\0', '\u{1}']) => {
                 json!(text).to_string()
             }
-            _ => readers.decode((topic, part), header, data, Style::Exact)?.value.to_string(),
+            _ => readers.decode((topic, part), header, data, Style::Exact)?.value,
         },
     };
     check_size(json.len()).map(|()| json)

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::failure::Failure;
 use vltava_network::http::{Job, Reservation};
 use vltava_schemas::catalog::{Part, Writer};
-use vltava_schemas::{Format, Quoting, values_in};
+use vltava_schemas::{Format, Name, Quoting, values_in};
 
 /// Base64 that is read with its padding or without.
 pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -159,15 +159,15 @@ impl Encoder {
     ) -> Result<Option<Vec<u8>>, Failure> {
         let Some(json) = json.map(RawValue::get) else { return Ok(None) };
         let wrong = |why: &str| Failure::wrong(format!("The {} {why}", part.name()));
-        let text = || serde_json::from_str::<String>(json).ok();
+        let text = || serde_json::from_str::<Name<'_>>(json).ok().map(|text| text.0);
 
         let bytes = match self {
             Self::Plain(Embedded::Binary) => text()
-                .and_then(|text| BASE64.decode(text).ok())
+                .and_then(|text| BASE64.decode(&*text).ok())
                 .ok_or_else(|| wrong("is not a string in base64."))?,
             Self::Plain(Embedded::Json) => compact(json),
             Self::Plain(Embedded::Text) => {
-                text().ok_or_else(|| wrong("is not a string."))?.into_bytes()
+                text().ok_or_else(|| wrong("is not a string."))?.into_owned().into_bytes()
             }
             Self::Plain(Embedded::Schema(_)) => {
                 // The format needs a schema, but the call names none.
@@ -178,7 +178,10 @@ impl Encoder {
                     format!("A {part} needs {part}_schema or {part}_schema_id."),
                 ));
             }
-            Self::Schema(_) if values_in(json.as_bytes()) > VALUES_MAX => {
+            // A value takes at least one byte.
+            Self::Schema(_)
+                if json.len() > VALUES_MAX && values_in(json.as_bytes()) > VALUES_MAX =>
+            {
                 let part = part.name();
                 return Err(Failure::new(
                     413,
@@ -198,7 +201,9 @@ impl Encoder {
 /// JSON without spaces, so that a key finds its partition however it is laid out. Numbers stay as they are written.
 fn compact(json: &str) -> Vec<u8> {
     let mut quoting = Quoting::default();
-    json.bytes().filter(|byte| quoting.covers(*byte) || !byte.is_ascii_whitespace()).collect()
+    let mut bytes = json.as_bytes().to_vec();
+    bytes.retain(|byte| quoting.covers(*byte) || !byte.is_ascii_whitespace());
+    bytes
 }
 
 #[cfg(test)]
