@@ -112,7 +112,8 @@ impl Machine {
             filter_results.push(filter_result(matched));
         }
 
-        if let Err(error) = crate::masks::check_acl_deletion(self.image(), &self.config, &to_delete)
+        if let Err(error) =
+            crate::additions::check_acl_deletion(self.image(), &self.config, &to_delete)
         {
             let filter_results = vec![filter_result(Err(error)); request.filters.len()];
             return Decision::reply(DeleteAclsResponse { filter_results, ..Default::default() });

@@ -7,7 +7,6 @@
 use vltava_config::Config;
 use vltava_metadata::features::{ELR_VERSION, METADATA_VERSION};
 use vltava_metadata::{Image, MetadataVersion, own_settings};
-use vltava_protocol::undo::WINDOW;
 use vltava_protocol::wire::stored::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, MetadataRecord,
 };
@@ -55,11 +54,8 @@ pub(crate) fn records(
         records
             .push(setting_record("min.insync.replicas", config.min_insync_replicas().to_string()));
     }
-    // The undo window is how long `vltava undo` can take back a deletion. A new cluster stores its
-    // initial value, unless the node's own configuration sets the window.
-    if config.undo_initial_window_ms() > 0 && !config.originals().contains_key(WINDOW) {
-        records.push(setting_record(WINDOW, config.undo_initial_window_ms().to_string()));
-    }
+    let initial = crate::additions::initial_settings(config);
+    records.extend(initial.map(|(name, value)| setting_record(name, value)));
 
     if uses_transaction {
         records.push((MetadataRecord::EndTransaction(EndTransactionRecord::default()), 0));

@@ -186,7 +186,7 @@ impl Machine {
             self.check_name(&topic.name)?;
         }
         // Refuse the topic while the clients are moving to another cluster, which would lack it.
-        crate::switches::check_new_topic(self.image(), &topic.name)?;
+        crate::mirrors::switches::check_new_topic(self.image(), &topic.name)?;
 
         // `overrides` are the settings that the request gives. Check those for Iceberg tables, and
         // refuse a secret for the pseudonyms of masked fields: only an existing topic may get one.

@@ -5,14 +5,14 @@
 //! elections are off.
 
 use vltava_config::Config;
-use vltava_protocol::types::{CAPTURES_TOPIC, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_protocol::types::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
-
-/// So many brokers can share the work of the captures.
-const CAPTURES_PARTITIONS: i32 = 12;
 
 /// The definition of the topic `name` under `config`. Coordinators' topics get the settings that they depend on.
 pub fn new_topic(config: &Config, name: &str) -> CreatableTopic {
+    if let Some(topic) = crate::additions::internal_topic(config, name) {
+        return topic;
+    }
     let (num_partitions, replication_factor, settings) = match name {
         OFFSETS_TOPIC => (
             config.offsets_topic_num_partitions(),
@@ -45,23 +45,6 @@ pub fn new_topic(config: &Config, name: &str) -> CreatableTopic {
                 ("segment.bytes", config.share_coordinator_state_topic_segment_bytes().to_string()),
             ],
         ),
-        // A lost position stops its capture. Small segments are compacted soon, so that a capture that
-        // starts has little to read.
-        CAPTURES_TOPIC => (
-            CAPTURES_PARTITIONS,
-            config.transaction_state_log_replication_factor(),
-            vec![
-                ("cleanup.policy", "compact".to_owned()),
-                ("min.insync.replicas", config.transaction_state_log_min_isr().to_string()),
-                ("segment.bytes", "8388608".to_owned()),
-                ("unclean.leader.election.enable", "false".to_owned()),
-            ],
-        ),
-        _ if name == config.schema_registry_topic()
-            && config.schema_registry_listener().is_some() =>
-        {
-            return schemas_topic(config);
-        }
         // Any other topic is created because a client has asked for its metadata. A number that
         // this broker's file does not set is -1, which leaves the choice to the controller.
         _ => {
@@ -90,7 +73,7 @@ pub fn schemas_topic(config: &Config) -> CreatableTopic {
     )
 }
 
-fn creatable_topic(
+pub(crate) fn creatable_topic(
     name: &str,
     num_partitions: i32,
     replication_factor: i16,

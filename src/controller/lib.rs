@@ -64,8 +64,9 @@
 //! # Other files
 //!
 //! * `history/` describes decisions for `vltava events`.
+//! * `additions.rs` has the places where the decisions above meet the features that Kafka lacks.
 //! * `masks.rs` guards masked tags.
-//! * `mirrors.rs`: the phases of mirrored topics.
+//! * `mirrors/`: links, the phases of mirrored topics, and switches.
 //! * `rack_leaders.rs` brings leaders into their chosen racks.
 //! * `undo/` records destructive changes for `vltava undo`, and checks the restoring of topics.
 
@@ -81,6 +82,7 @@ pub mod topic_rules;
 
 mod acls;
 mod activation;
+mod additions;
 mod alter_partition;
 mod batches;
 mod best_copy;
@@ -101,8 +103,6 @@ mod index;
 mod leaders;
 mod lookups;
 mod masks;
-mod mirror_links;
-mod mirror_settings;
 mod mirrors;
 mod producer_ids;
 mod quotas;
@@ -111,7 +111,6 @@ mod reassign;
 mod registration;
 mod scram;
 mod support;
-mod switches;
 mod tables;
 mod tenants;
 mod timers;

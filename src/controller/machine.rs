@@ -239,17 +239,12 @@ impl Machine {
             self.transaction.is_some(),
         );
         let mut records = [first, copies::catch_up(committed)].concat();
-        // A cluster with a mirror link needs its own range of producer ids. An earlier release may
-        // have created the link without one.
-        if vltava_metadata::mirrors::is_linked(committed) {
-            records.extend(self.claim_producer_id_range());
-        }
+        records.extend(self.additions_at_activation(&committed.clone()));
         records
     }
 
     /// Decides on one request. Besides the request's own records, the decision has those that
-    /// update the duplicates of settings (`copies`), and those that store destructive changes for
-    /// `undo`.
+    /// update the duplicates of settings (`copies`), and those of the `additions`.
     pub(crate) fn decide(
         &mut self,
         request: &ControllerRequest,
@@ -258,14 +253,9 @@ impl Machine {
     ) -> Decision<ControllerReply> {
         let decision = self.decide_by_kind(request, context, now);
         let deletes_by_name = matches!(request, ControllerRequest::IncrementalAlterConfigs(_));
-        let mut undo_records = self.record_acts(request, &decision.records, context, now);
-        undo_records.extend(crate::undo::settle_mirror_entries(
-            self.image(),
-            &decision.records,
-            &undo_records,
-        ));
+        let added = self.additions_to_decision(request, &decision.records, context, now);
         let mut records = copies::with_copies(self.image(), decision.records, deletes_by_name);
-        records.extend(undo_records);
+        records.extend(added);
         Decision { records, ..decision }
     }
 
@@ -278,7 +268,6 @@ impl Machine {
     ) -> Decision<ControllerReply> {
         use {ControllerReply as Reply, ControllerRequest as Request};
         let version = context.version;
-        let requester = configs::Requester::from_context(context);
         // The client's quota of created and deleted partitions.
         let permits = Permits::new(context.mutations.as_deref(), now);
 
@@ -303,10 +292,10 @@ impl Machine {
             }
             Request::IncrementalAlterConfigs(request) => {
                 // Besides settings, this API carries the changes of cluster mirrors and tables.
-                self.alter_settings(request, requester, permits).map(Reply::IncrementalAlterConfigs)
+                self.alter_settings(request, context, permits).map(Reply::IncrementalAlterConfigs)
             }
             Request::AlterConfigs(request) => {
-                configs::alter(self.image(), &self.config, request, requester)
+                configs::alter(self.image(), &self.config, request, context)
                     .map(Reply::AlterConfigs)
             }
             Request::AlterPartitionReassignments(request) => {
@@ -522,13 +511,13 @@ impl Machine {
             // other nodes at its end. Keep the image from before it, which an abort restores.
             MetadataRecord::BeginTransaction(_) => self.transaction = Some(self.image().clone()),
             MetadataRecord::EndTransaction(_) => self.transaction = None,
-            MetadataRecord::AbortTransaction(_) => self.undo_transaction(),
+            MetadataRecord::AbortTransaction(_) => self.abort_transaction(),
             _ => {}
         }
     }
 
     /// Restores the state from before the transaction, and computes the derived data again.
-    fn undo_transaction(&mut self) {
+    fn abort_transaction(&mut self) {
         let Some(before) = self.transaction.take() else { return };
         self.delta = Delta::new(&before);
         self.index = Index::default();

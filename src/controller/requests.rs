@@ -86,7 +86,13 @@ pub struct RequestContext {
     pub misdirected: Option<Arc<AtomicBool>>,
     /// Whether the client sent the request directly to a controller, so that no broker has validated broker settings.
     pub is_direct: bool,
-    /// For a change of settings: the `/tags/TAG/TOPIC` that the caller may see, and so may remove.
+    pub rights: Rights,
+}
+
+/// What the sender of a change of settings may do beyond it. The controller cannot check permissions itself.
+#[derive(Clone, Debug, Default)]
+pub struct Rights {
+    /// The `/tags/TAG/TOPIC` that the caller may see, and so may remove.
     /// Also the names of the topics that it may read, and so may give a table.
     pub visible_tags: Vec<String>,
     /// Whether the caller may give a mirrored topic the settings of its source, even against a rule for topics.

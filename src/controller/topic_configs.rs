@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use crate::elections::Rules;
 use crate::machine::Machine;
 use vltava_config::keys::topic_synonyms;
-use vltava_config::{DISKLESS_ENABLE, describe, dynamic, is_true};
+use vltava_config::{describe, dynamic};
 use vltava_metadata::Image;
 use vltava_metadata::configs::{ConfigMap, ResourceType};
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::topics::PartitionRegistration;
-use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::error::ApiError;
 use vltava_protocol::wire::messages::create_topics::CreatableTopicConfigs;
 use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
@@ -60,18 +60,7 @@ impl Machine {
             if !is_restored {
                 dynamic::validate_topic(&self.config, overrides)?;
             }
-            // Refuse masked fields that the cluster could not enforce, and settings that need a
-            // feature of Vltava that some broker lacks.
-            crate::masks::check_new(self.image(), &self.config, topic, overrides)?;
-            crate::support::check_new(self.image(), overrides)?;
-        }
-        // A diskless topic keeps its records in an object store instead of on the brokers' disks.
-        // Brokers read internal topics themselves, and must not depend on the object store for
-        // that.
-        let is_internal = topic.starts_with("__") || topic == self.config.schema_registry_topic();
-        if is_internal && overrides.get(DISKLESS_ENABLE).is_some_and(|text| is_true(text)) {
-            let why = "An internal topic cannot have diskless.enable=true.";
-            return Err(ApiError::new(ErrorCode::InvalidConfig, why));
+            crate::additions::check_new_topic(self.image(), &self.config, topic, overrides)?;
         }
 
         let records = overrides.iter().map(|(name, value)| ConfigRecord {

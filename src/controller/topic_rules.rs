@@ -20,6 +20,8 @@ use vltava_protocol::types::{
     SHARE_TOPIC, TRANSACTION_TOPIC,
 };
 
+use crate::requests::Rights;
+
 pub use crate::configs::{check_incremental_rules, check_replacement_rules};
 
 type Checked = Result<(), ApiError>;
@@ -118,15 +120,14 @@ fn apply_changes<'a>(
 }
 
 /// Checks that `changes` of the settings of one resource make no topic break a rule. A value of
-/// `None` deletes the setting. `may_sync_mirror` says that the caller may give a mirrored topic the
-/// settings of its source in another cluster, even against a rule.
+/// `None` deletes the setting.
 pub(crate) fn check_settings(
     image: &Image,
     config: &Config,
     kind: ResourceType,
     name: &str,
     changes: &[(String, Option<String>)],
-    may_sync_mirror: bool,
+    rights: &Rights,
 ) -> Checked {
     if kind == ResourceType::BROKER {
         return check_brokers(image, config, name, changes);
@@ -140,7 +141,7 @@ pub(crate) fn check_settings(
     // A mirror must follow its source even against a rule: with a shorter retention, for example,
     // it would lose records. Only a newly broken rule is refused, so the mirrored changes are put
     // into `former_settings` too, as if the topic had always had them.
-    let follows_source = may_sync_mirror && mirrors::is_mirrored(image, name);
+    let follows_source = rights.may_sync_mirror && mirrors::is_mirrored(image, name);
     let mirrored_changes = changes
         .iter()
         .filter(|(key, _)| follows_source && keys::is_marked(TOPIC, key, Mark::Mirrored));

@@ -146,8 +146,7 @@ impl Machine {
 
     /// Checks that no mirror, table or rule forbids a client to add partitions to the topic.
     fn check_growth(&self, topic: &CreatePartitionsTopic) -> Result<(), ApiError> {
-        crate::mirrors::check_growth(self.image(), &topic.name)?;
-        crate::tables::check_growth(self.image(), &topic.name)?;
+        crate::additions::check_growth(self.image(), &topic.name)?;
         check_partition_count(self.image(), &self.config, &topic.name, topic.count)
     }
 

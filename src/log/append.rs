@@ -393,11 +393,11 @@ impl Log {
             match staged {
                 Ok(Staged::Fresh) => {}
                 Ok(Staged::Duplicate(original)) => {
-                    self.producers.undo();
+                    self.producers.roll_back();
                     return Ok(Some(original));
                 }
                 Err(error) => {
-                    self.producers.undo();
+                    self.producers.roll_back();
                     return Err(self.unless_stored_earlier(header, error));
                 }
             }

@@ -77,20 +77,66 @@ pub(super) struct Deletion {
 #[derive(Debug)]
 #[doc(alias("UnifiedLog", "LocalLog"))]
 pub struct Log {
+    // What every log has, as in Kafka.
     pub(super) topic_partition: TopicPartition,
     pub(super) place: Arc<Place>,
     pub(super) settings: Arc<LogSettings>,
     pub(super) view: Arc<PartitionView>,
     pub(super) active: Active,
     pub(super) producers: Producers,
-    /// Whether the log has the mark of [`crate::abandoned`].
-    pub(super) is_abandoned: bool,
-    /// Counts truncations: a sync that was prepared before one does not cover the records after it.
-    pub(super) truncations: u64,
-    /// See [`Log::gap`].
-    pub(super) gap: Option<Offset>,
     /// The newest epoch with records, or the one of a leader before its first record. Saves a lookup for each append.
     pub(super) latest_epoch: LeaderEpoch,
+    /// Files that are renamed to `.deleted`, and not removed yet. If the process dies, the next one removes them when
+    /// it opens the log.
+    pub(super) deletions: Vec<Deletion>,
+    /// The batches of the present write. Between two calls it is empty and has no memory.
+    pub(super) buffer: WriteBuffer,
+    /// The log's growth since its last page cache eviction, on a follower.
+    pub(super) growth: Growth,
+    /// The offsets with a producers' snapshot.
+    pub(super) snapshots: BTreeSet<Offset>,
+    /// The topic id in `partition.metadata`, once it was read.
+    pub(super) topic_id: Option<TopicId>,
+    /// Whether `leader-epoch-checkpoint` matches the epochs in memory.
+    pub(super) epochs_stored: bool,
+    /// Set after an error with an unknown effect on the disk: the log can then be read, but not written.
+    failed: bool,
+    /// Whether that error was a shortage of space, descriptors or memory, which says nothing against the log.
+    has_run_short: bool,
+
+    // Syncs.
+    /// Records since the last sync. The time for [`Log::is_flush_due`] counts from the first of them.
+    pub(super) unflushed: i64,
+    /// When the last sync ended, or the first record after it was appended.
+    pub(super) last_flush: Millis,
+    /// The unsynced files beside the records.
+    pub(super) unsynced: Unsynced,
+    /// Counts truncations: a sync that was prepared before one does not cover the records after it.
+    pub(super) truncations: u64,
+    /// The count of failed syncs when the unsynced files were last written again.
+    pub(super) rewritten_failures: u64,
+    /// The journal of the log directory, while the log's directory has its partition's name.
+    pub(super) journal: Option<Arc<Journal>>,
+    /// The last run of entries that the log has added to the journal.
+    pub(super) run: Option<Arc<Run>>,
+
+    // Compaction and repair, which replace segments.
+    /// Whether compacted or repaired segments are about to replace others.
+    pub(super) replacing: bool,
+    /// Whether a compaction has begun since the log was opened, and may still be writing; or recovery has found the
+    /// skipped offsets of an earlier one.
+    pub(super) was_compacted: bool,
+    /// The truncation count when the current compaction began. After another truncation, its segments have records that
+    /// are gone.
+    pub(super) truncations_before_cleaning: u64,
+    /// The damaged segments that are being repaired.
+    pub(super) repairs: Repairs,
+
+    // What tells lost records from deleted ones, and which leader they agree with.
+    /// Whether the log has the mark of [`crate::abandoned`].
+    pub(super) is_abandoned: bool,
+    /// See [`Log::gap`].
+    pub(super) gap: Option<Offset>,
     /// See [`Log::followed_epoch`].
     pub(super) followed_epoch: LeaderEpoch,
     /// The offset from which the batches have come from the leader of `followed_epoch`.
@@ -105,49 +151,12 @@ pub struct Log {
     pub(super) noted_match: LeaderEpoch,
     /// See [`Log::first_copy`].
     pub(super) first_copy: Option<(LeaderEpoch, Millis)>,
-    /// Files that are renamed to `.deleted`, and not removed yet. If the process dies, the next one removes them when
-    /// it opens the log.
-    pub(super) deletions: Vec<Deletion>,
-    /// The batches of the present write. Between two calls it is empty and has no memory.
-    pub(super) buffer: WriteBuffer,
-    /// Records since the last sync. The time for [`Log::is_flush_due`] counts from the first of them.
-    pub(super) unflushed: i64,
-    /// The log's growth since its last page cache eviction, on a follower.
-    pub(super) growth: Growth,
-    /// When the last sync ended, or the first record after it was appended.
-    pub(super) last_flush: Millis,
-    /// The offsets with a producers' snapshot.
-    pub(super) snapshots: BTreeSet<Offset>,
-    /// The unsynced files beside the records.
-    pub(super) unsynced: Unsynced,
-    /// The journal of the log directory, while the log's directory has its partition's name.
-    pub(super) journal: Option<Arc<Journal>>,
-    /// The last run of entries that the log has added to the journal.
-    pub(super) run: Option<Arc<Run>>,
-    /// The topic id in `partition.metadata`, once it was read.
-    pub(super) topic_id: Option<TopicId>,
-    /// Whether `leader-epoch-checkpoint` matches the epochs in memory.
-    pub(super) epochs_stored: bool,
-    /// Whether compacted or repaired segments are about to replace others.
-    pub(super) replacing: bool,
-    /// Whether a compaction has begun since the log was opened, and may still be writing; or recovery has found the
-    /// skipped offsets of an earlier one.
-    pub(super) was_compacted: bool,
-    /// The damaged segments that are being repaired.
-    pub(super) repairs: Repairs,
-    /// The truncation count when the current compaction began. After another truncation, its segments have records that
-    /// are gone.
-    pub(super) truncations_before_cleaning: u64,
-    /// The count of failed syncs when the unsynced files were last written again.
-    pub(super) rewritten_failures: u64,
+
+    // Encryption.
     /// Whether appends are refused because the topic's master key is missing.
     pub(super) is_locked: bool,
     /// The master key that the log keeps using while the topic's setting is missing.
     pub(super) kept_master: Option<Arc<str>>,
-    /// Set after an error with an unknown effect on the disk: the log can then be read, but not written.
-    failed: bool,
-    /// Whether that error was a shortage of space, descriptors or memory, which says nothing against the log.
-    has_run_short: bool,
 }
 
 impl Log {

@@ -221,3 +221,23 @@ pub mod setting {
     /// The healer's moves in progress (`healer::journal`).
     pub const HEALER_JOURNAL: &str = "healer.journal";
 }
+
+/// A topic's id in a request that otherwise has only its name, which a later topic may have too.
+pub mod topic_id {
+    use super::tag;
+    use crate::types::TopicId;
+    use crate::wire::codec::UnknownTags;
+
+    /// Returns tagged fields with a topic's id.
+    pub fn naming(id: TopicId) -> UnknownTags {
+        let mut tags = UnknownTags::default();
+        tags.push(tag::TOPIC_ID, id.as_bytes());
+        tags
+    }
+
+    /// Whether a request with these tagged fields may be meant for the topic `id`: they have this id,
+    /// or none.
+    pub fn may_mean(tags: &UnknownTags, id: TopicId) -> bool {
+        tags.get(tag::TOPIC_ID).is_none_or(|named| named == id.as_bytes())
+    }
+}

@@ -400,19 +400,6 @@ pub fn undoes(tags: &UnknownTags) -> Option<String> {
     Some(String::from_utf8_lossy(id).into_owned())
 }
 
-/// Returns tagged fields with a topic's id, for a request that otherwise has only its name.
-pub fn naming(id: TopicId) -> UnknownTags {
-    let mut tags = UnknownTags::default();
-    tags.push(tag::TOPIC_ID, id.as_bytes());
-    tags
-}
-
-/// Whether a request with these tagged fields may be meant for the topic `id`: they have this id,
-/// or none.
-pub fn may_mean(tags: &UnknownTags, id: TopicId) -> bool {
-    tags.get(tag::TOPIC_ID).is_none_or(|named| named == id.as_bytes())
-}
-
 impl Serialize for Uuid {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)

@@ -6,8 +6,8 @@ use crate::request::Markers;
 use crate::state::Partitions;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::topic_id;
 use vltava_protocol::types::{LeaderEpoch, NodeId};
-use vltava_protocol::undo;
 use vltava_protocol::wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
@@ -75,7 +75,7 @@ fn marker(
         name: name.to_string(),
         partition_indexes: partitions.iter().copied().collect(),
         // The topic id keeps the marker out of another topic of the same name.
-        unknown_tags: image.topics.id(name).map(undo::naming).unwrap_or_default(),
+        unknown_tags: image.topics.id(name).map(topic_id::naming).unwrap_or_default(),
     });
     WritableTxnMarker {
         producer_id: transaction.producer_id,

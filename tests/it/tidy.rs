@@ -117,6 +117,30 @@ fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(code.lines().map(|line| line.split("//").next().unwrap_or_default()))
 }
 
+/// The features that Kafka lacks and that reach deepest into its paths.
+const ADDITIONS: [&str; 6] = ["mirror", "undo", "diskless", "mask", "tenant", "capture"];
+/// The files of the core that name one, outside its own folders. This number may only fall.
+const CROSSINGS_MAX: usize = 85;
+
+#[test]
+fn the_additions_meet_the_core_in_no_more_files() {
+    let names_addition = |text: &str| {
+        let text = text.to_lowercase().replace("undone", "");
+        ADDITIONS.iter().any(|name| text.contains(name))
+    };
+    let crossings: Vec<_> =
+        sources_in(&["src/log", "src/replicas", "src/controller", "src/requests"])
+            .into_iter()
+            .filter(|(path, _)| !is_test(path) && !names_addition(&path.to_string_lossy()))
+            .filter(|(_, text)| code_lines(text).any(|(_, line)| names_addition(line)))
+            .map(|(path, _)| path)
+            .collect();
+    assert!(
+        crossings.len() <= CROSSINGS_MAX,
+        "put the code into the feature's own folder, and call it from a file that names the feature already: {crossings:#?}"
+    );
+}
+
 /// Whether a file must be pure: it is in one of the pure modules, or in a folder `machine`, or is called so.
 fn must_be_pure(path: &Path) -> bool {
     const PURE: [&str; 8] = [

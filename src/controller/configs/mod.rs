@@ -12,8 +12,8 @@ mod tests;
 use std::collections::HashMap;
 
 use self::target::{Changes, Target, invalid_request};
-use crate::masks;
-use crate::requests::{Decision, RequestContext, code_and_message, take_records};
+use crate::additions;
+use crate::requests::{Decision, RequestContext, Rights, code_and_message, take_records};
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
@@ -35,30 +35,12 @@ struct ResourceResult {
     resource_name: String,
 }
 
-/// The sender of a change: see [`RequestContext`].
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Requester<'a> {
-    pub(crate) is_direct: bool,
-    pub(crate) visible_tags: &'a [String],
-    pub(crate) may_sync_mirror: bool,
-}
-
-impl<'a> Requester<'a> {
-    pub(crate) fn from_context(context: &'a RequestContext) -> Self {
-        Self {
-            is_direct: context.is_direct,
-            visible_tags: &context.visible_tags,
-            may_sync_mirror: context.may_sync_mirror,
-        }
-    }
-}
-
 /// Sets and deletes values, and edits lists (KIP-339). Each resource succeeds or fails on its own.
 pub(crate) fn incremental_alter(
     image: &Image,
     config: &Config,
     request: &IncrementalAlterConfigsRequest,
-    requester: Requester<'_>,
+    requester: &RequestContext,
 ) -> Decision<IncrementalAlterConfigsResponse> {
     let resources = request
         .resources
@@ -92,7 +74,7 @@ pub(crate) fn alter(
     image: &Image,
     config: &Config,
     request: &AlterConfigsRequest,
-    requester: Requester<'_>,
+    requester: &RequestContext,
 ) -> Decision<AlterConfigsResponse> {
     let resources = request
         .resources
@@ -128,7 +110,7 @@ pub fn check_incremental_rules(
     resource: &AlterConfigsResource,
 ) -> Result<(), ApiError> {
     let target = Target::new(image, config, false, resource.resource_type, &resource.resource_name);
-    target.check_rules(&target.incremental(&resource.configs)?, false)
+    target.check_rules(&target.incremental(&resource.configs)?, &Rights::default())
 }
 
 /// Checks only the rules for topics, for one resource of AlterConfigs.
@@ -138,7 +120,7 @@ pub fn check_replacement_rules(
     resource: &alter_configs::AlterConfigsResource,
 ) -> Result<(), ApiError> {
     let target = Target::new(image, config, false, resource.resource_type, &resource.resource_name);
-    target.check_rules(&target.replacement(&resource.configs), false)
+    target.check_rules(&target.replacement(&resource.configs), &Rights::default())
 }
 
 /// Decides on each of `resources`, given as type, name and the request's settings. `to_changes`
@@ -149,7 +131,7 @@ pub fn check_replacement_rules(
 fn decide_each<C>(
     image: &Image,
     config: &Config,
-    requester: Requester<'_>,
+    requester: &RequestContext,
     resources: Vec<(i8, &str, &[C])>,
     validate_only: bool,
     to_changes: impl Fn(&Target<'_>, &[C]) -> Result<Changes, ApiError>,
@@ -196,10 +178,8 @@ fn decide_each<C>(
         });
     }
 
-    // A shorter retention deletes records, which `vltava undo` can bring back for a limited time.
-    // One request must not both shorten a retention and shorten that time. This check concerns the
-    // request as a whole, so it fails every resource that had succeeded.
-    if let Err(error) = crate::undo::check_window(image, config.undo_window_ms(), &records) {
+    // This check concerns the request as a whole, so it fails every resource that had succeeded.
+    if let Err(error) = additions::check_all_changes(image, config, &records) {
         let (code, message) = code_and_message(&Err(error));
         for result in results.iter_mut().filter(|result| result.error_code == 0) {
             result.error_code = code;
@@ -218,7 +198,7 @@ fn decide_each<C>(
 fn decide_resource(
     image: &Image,
     config: &Config,
-    requester: Requester<'_>,
+    requester: &RequestContext,
     target: &Target<'_>,
     changes: &Changes,
     is_broker_beside_others: bool,
@@ -227,10 +207,6 @@ fn decide_resource(
     if is_broker_beside_others {
         crate::topic_rules::check_beside_others(config, changes)?;
     }
-    target.check_rules(changes, requester.may_sync_mirror)?;
-
-    let records = masks::check_change(image, config, requester.visible_tags, records)?;
-    let records = crate::tables::check_change(image, config, requester.visible_tags, records)?;
-    let records = crate::support::check_change(image, records)?;
-    crate::mirrors::check_settings(image, records)
+    target.check_rules(changes, &requester.rights)?;
+    additions::check_change(image, config, &requester.rights, records)
 }

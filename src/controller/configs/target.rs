@@ -5,28 +5,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::additions::{self, LOG_ENCRYPTION_KEY};
+use crate::requests::Rights;
 use crate::{eligible, names};
 use vltava_config::dynamic::{self, Operation, Owner, Settings};
 use vltava_config::keys::{self, CLIENT_METRICS, GROUP, TOPIC};
-use vltava_config::safety;
-use vltava_config::{
-    Config, DISKLESS_ENABLE, DISKLESS_IN_CLEAR, NOT_IN_CLEAR, is_true, master_key, parse_list,
-};
+use vltava_config::{Config, parse_list};
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
-use vltava_metadata::masks::MASKED_TAGS;
 use vltava_metadata::{Image, own_settings};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::NodeId;
-use vltava_protocol::undo::{ORDERS, WINDOW};
 use vltava_protocol::wire::messages::alter_configs;
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
 use vltava_protocol::wire::stored::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
-const LOG_ENCRYPTION_KEY: &str = "log.encryption.key";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
 /// The longest value that Kafka stores.
@@ -106,20 +102,14 @@ impl<'a> Target<'a> {
     }
 
     /// Computes the changes for AlterConfigs: sets the named settings, and deletes all others of
-    /// the resource. Safeguards stay unless they are named: a client that does not know them must
-    /// neither uncover masked fields, nor remove a protection against deletions.
+    /// the resource. Safeguards stay unless they are named.
     pub(super) fn replacement(&self, configs: &[alter_configs::AlterableConfig]) -> Changes {
         let named: BTreeMap<&str, Option<String>> =
             configs.iter().map(|change| (change.name.as_str(), change.value.clone())).collect_map();
-        let safeguards = [MASKED_TAGS, WINDOW, ORDERS, safety::PAUSED];
         let stored = self.image.configs.whole(self.kind, self.name).unwrap_or_default();
         let deletions: Vec<_> = stored
             .keys()
-            .filter(|key| !named.contains_key(key.as_str()))
-            .filter(|key| {
-                !safeguards.contains(&key.as_str())
-                    && !vltava_metadata::masks::DETAILS.contains(&key.as_str())
-            })
+            .filter(|key| !named.contains_key(key.as_str()) && !additions::is_safeguard(key))
             .map(|key| (key.clone(), None))
             .collect();
         named.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(deletions).collect()
@@ -144,18 +134,14 @@ impl<'a> Target<'a> {
     }
 
     /// Checks the changes against the rules for topics.
-    pub(super) fn check_rules(
-        &self,
-        changes: &Changes,
-        may_sync_mirror: bool,
-    ) -> Result<(), ApiError> {
+    pub(super) fn check_rules(&self, changes: &Changes, rights: &Rights) -> Result<(), ApiError> {
         crate::topic_rules::check_settings(
             self.image,
             self.config,
             self.kind,
             self.name,
             changes,
-            may_sync_mirror,
+            rights,
         )
     }
 
@@ -205,7 +191,7 @@ impl<'a> Target<'a> {
                 self.check_can_cordon()?;
                 self.check_cordons(text)
             }
-            LOG_ENCRYPTION_KEY => self.check_nothing_in_clear(text),
+            LOG_ENCRYPTION_KEY => additions::check_master_key(self.image, self.config, text),
             _ => Ok(()),
         }
     }
@@ -313,30 +299,6 @@ impl<'a> Target<'a> {
             )),
             (true, Some(_)) => Ok(()),
         }
-    }
-
-    /// Refuses a cluster-wide master key if it would apply to a topic whose data goes to an unencrypted bucket.
-    fn check_nothing_in_clear(&self, name: &str) -> Result<(), ApiError> {
-        if master_key(name.trim()).is_none() || self.config.encrypts_copies() {
-            return Ok(());
-        }
-        let topic_value =
-            |topic: &str, key| self.image.configs.value(ResourceType::TOPIC, topic, key);
-        for (key, why) in
-            [("remote.storage.enable", NOT_IN_CLEAR), (DISKLESS_ENABLE, DISKLESS_IN_CLEAR)]
-        {
-            let exposed = self.image.topics.iter().find(|topic| {
-                topic_value(&topic.name, key).is_some_and(is_true)
-                    && topic_value(&topic.name, "encryption.key").is_none()
-            });
-            if let Some(topic) = exposed {
-                let topic = &topic.name;
-                return Err(invalid_config(format!(
-                    "{LOG_ENCRYPTION_KEY} would apply to {topic}. {why}"
-                )));
-            }
-        }
-        Ok(())
     }
 
     /// Checks that the metadata version lets brokers report cordoned directories (KIP-1066).

@@ -90,7 +90,7 @@ impl Cluster {
             self.delta.image(),
             &self.config,
             &request,
-            Requester { is_direct: self.is_direct, ..Requester::default() },
+            &RequestContext { is_direct: self.is_direct, ..RequestContext::default() },
         );
         let shown: Vec<String> = decision.records.iter().map(|(record, _)| show(record)).collect();
         let records: Vec<_> = decision.records.into_iter().map(|(record, _)| record).collect();
@@ -283,17 +283,19 @@ fn legacy_alter_configs_replaces_all_settings() {
     };
     let mut request =
         AlterConfigsRequest { resources: vec![resource.clone()], ..Default::default() };
-    let decision = alter(cluster.delta.image(), &cluster.config, &request, Requester::default());
+    let decision =
+        alter(cluster.delta.image(), &cluster.config, &request, &RequestContext::default());
     let shown: Vec<String> = decision.records.iter().map(|(record, _)| show(record)).collect();
     assert_eq!(shown, ["flush.ms=3", "retention.ms=null", "segment.ms=null"]);
     request.validate_only = true;
     assert!(
-        alter(cluster.delta.image(), &cluster.config, &request, Requester::default())
+        alter(cluster.delta.image(), &cluster.config, &request, &RequestContext::default())
             .records
             .is_empty()
     );
     request.resources.push(resource);
-    let twice = alter(cluster.delta.image(), &cluster.config, &request, Requester::default()).reply;
+    let twice =
+        alter(cluster.delta.image(), &cluster.config, &request, &RequestContext::default()).reply;
     let messages: Vec<_> = twice.responses.iter().map(|one| one.error_message.as_deref()).collect();
     assert_eq!(messages, [Some("Each resource must appear at most once."); 2]);
 }
@@ -310,8 +312,12 @@ fn validation_time_is_linear_in_the_number_of_resources() {
     let resources = (0..60_000).map(resource).collect();
     let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
     let began = Clock::System.monotonic();
-    let decision =
-        incremental_alter(cluster.delta.image(), &cluster.config, &request, Requester::default());
+    let decision = incremental_alter(
+        cluster.delta.image(),
+        &cluster.config,
+        &request,
+        &RequestContext::default(),
+    );
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
     assert!(decision.reply.responses.iter().all(|one| one.error_code == unknown));
     let took_ms = Clock::System.monotonic() - began;

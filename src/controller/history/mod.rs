@@ -5,7 +5,6 @@
 //! what users ask for, `settings` describes settings without their secrets, and `partitions` sums
 //! up leaders and in-sync replicas. The actor records the events once the records are committed.
 
-mod captures;
 mod changes;
 mod partitions;
 mod settings;

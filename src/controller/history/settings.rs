@@ -76,7 +76,7 @@ fn describe_own_entry(
 ) -> Option<Event> {
     let [old_value, new_value] = &values;
     match entry {
-        OwnEntry::Capture(capture) => super::captures::describe(capture, values),
+        OwnEntry::Capture(capture) => crate::captures::history::describe(capture, values),
         OwnEntry::Table(table) => {
             let is_dropped = old_value.is_some() && new_value.is_none();
             is_dropped.then(|| Kind::Cluster.event(format!("dropped the table {table}")))

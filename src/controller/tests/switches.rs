@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use super::mirrors::{ID, ask, start};
-use crate::switches::{check_new_topic, end_redirection};
+use crate::mirrors::switches::{check_new_topic, end_redirection};
 use vltava_config::Config;
 use vltava_metadata::{mirrors, support, switches};
 use vltava_protocol::error::ErrorCode;

@@ -7,7 +7,7 @@
 //! Sequence numbers count records, from 0 in each epoch, and wrap from 2³¹ − 1 to 0.
 
 use super::verification::Verification;
-use super::{BATCHES_MAX, Candidate, Origin};
+use super::{BATCHES_MAX, Origin};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{
@@ -70,7 +70,7 @@ pub struct ProducerEntry {
     /// Whether the log may have earlier batches than `batches`, because these come from a snapshot.
     pub(super) may_lack_batches: bool,
     /// Whether the last batch is a marker, and batches of its transaction may never have come here. It is not stored.
-    pub(super) may_leave_gap: bool,
+    pub(crate) may_leave_gap: bool,
 }
 
 impl Default for ProducerEntry {
@@ -201,17 +201,6 @@ impl ProducerEntry {
         let first = self.batches().first()?;
         let is_earlier = (0..first.first_sequence()).contains(&header.base_sequence);
         (header.producer_epoch == self.epoch && is_earlier).then_some(*first)
-    }
-
-    /// Whether the batch may leave out only sequence numbers that went to another topic of this name. A crash that has
-    /// taken the first batches of a transaction looks the same, so the batch is refused. But the usual error would end
-    /// librdkafka's producer, while `UNKNOWN_PRODUCER_ID` makes it abort, and go on in a new epoch.
-    pub(super) fn has_gap_explained_by_undo(&self, candidate: &Candidate<'_>) -> bool {
-        let header = candidate.header;
-        self.may_leave_gap
-            && candidate.gaps_until.is_some_and(|until| self.last_timestamp <= until)
-            && header.producer_epoch == self.epoch
-            && header.base_sequence > self.last_sequence().saturating_add(1)
     }
 
     /// Checks a batch of records against this producer's epoch, sequence numbers and open

@@ -183,8 +183,8 @@ pub struct Producers {
     staged: HashMap<i64, ProducerEntry>,
     /// The transactions that end in the staged batches.
     completed: Vec<CompletedTxn>,
-    /// The staged entries before the present append, for [`Producers::undo`].
-    undo: Vec<(i64, Option<ProducerEntry>)>,
+    /// The staged entries before the present append, for [`Producers::roll_back`].
+    staged_before: Vec<(i64, Option<ProducerEntry>)>,
     /// The number of completed transactions before the present append.
     completed_before: usize,
     /// The highest offset written by any producer, as of the last [`Producers::expire`].
@@ -201,13 +201,13 @@ pub struct Producers {
 impl Producers {
     /// Begins an append. Either all its batches are staged, or none.
     pub(crate) fn begin(&mut self) {
-        self.undo.clear();
+        self.staged_before.clear();
         self.completed_before = self.completed.len();
     }
 
     /// Unstages the batches that were staged since [`Producers::begin`].
-    pub(crate) fn undo(&mut self) {
-        while let Some((id, before)) = self.undo.pop() {
+    pub(crate) fn roll_back(&mut self) {
+        while let Some((id, before)) = self.staged_before.pop() {
             match before {
                 Some(entry) => self.staged.insert(id, entry),
                 None => self.staged.remove(&id),
@@ -263,7 +263,7 @@ impl Producers {
             self.verifications.settle(header);
         }
         // Save the previous staged state, which is restored if another batch of this append fails.
-        self.undo.push((id, staged_before));
+        self.staged_before.push((id, staged_before));
         self.staged.insert(id, entry);
         Ok(Staged::Fresh)
     }
@@ -327,21 +327,7 @@ impl Producers {
         if let Err(error) =
             entry.append(header, candidate.origin, verification, accepts_any_sequence)
         {
-            let is_out_of_order = error.code == ErrorCode::OutOfOrderSequenceNumber;
-            if is_out_of_order && predates_restore {
-                // The producer must retry in order, as one that the log does not know.
-                return Err(ErrorCode::UnknownProducerId.into());
-            }
-            if is_out_of_order && entry.has_gap_explained_by_undo(candidate) {
-                // The missing batches may have gone to another topic of this name. The batch is
-                // still refused, since a crash that has lost them looks the same. But the usual
-                // error would end librdkafka's producer, while after `UNKNOWN_PRODUCER_ID` it
-                // aborts and goes on. The Produce handler reads the message as a signal: with one
-                // the refusal is final, and without one the producer is told to retry.
-                let message = if candidate.may_overtake { None } else { error.message };
-                return Err(ApiError { code: ErrorCode::UnknownProducerId, message });
-            }
-            return Err(error);
+            return Err(entry.refusal(error, candidate, predates_restore));
         }
 
         // An unknown producer may begin with any sequence number, but not ahead of an earlier batch
@@ -437,7 +423,7 @@ impl Producers {
             }
             self.entries.insert(id, entry);
         }
-        self.undo.clear();
+        self.staged_before.clear();
         // A transaction that began and ended in one write is not in `ongoing` yet, and its producer's entry has no
         // first offset any more. So completed transactions are added here, where `complete` finds them.
         for txn in &self.completed {
@@ -461,7 +447,7 @@ impl Producers {
     pub(crate) fn drop_staged(&mut self) {
         self.staged.clear();
         self.completed.clear();
-        self.undo.clear();
+        self.staged_before.clear();
     }
 
     /// Adds a batch that is in the log already. Gives the transaction that it ends, and the last stable offset after

@@ -31,7 +31,7 @@ fn stage(producers: &mut Producers, header: &BatchHeader) -> Result<Staged, Erro
     producers.begin();
     let staged = producers.stage(&candidate(header)).map_err(|error| error.code);
     if staged.is_err() {
-        producers.undo();
+        producers.roll_back();
     }
     staged
 }
@@ -99,7 +99,7 @@ fn undone_batches_leave_no_producer_state() {
     producers.stage(&candidate(&header(1, 0, 1, 1, 1))).unwrap();
     producers.stage(&candidate(&header(1, 0, 2, 2, 1))).unwrap();
     producers.stage(&candidate(&header(2, 0, 0, 3, 1))).unwrap();
-    producers.undo();
+    producers.roll_back();
     assert_eq!(stage(&mut producers, &header(1, 0, 1, 1, 1)), Ok(Staged::Fresh));
     producers.drop_staged();
     assert_eq!(producers.len(), 1);
@@ -203,7 +203,7 @@ fn begin(
             Ok(staged)
         }
         Err(error) => {
-            producers.undo();
+            producers.roll_back();
             Err(error.code)
         }
     }

@@ -24,6 +24,7 @@ mod front;
 mod missing;
 mod moved;
 mod room;
+mod sequences;
 mod whole;
 
 use std::collections::BTreeSet;

@@ -231,31 +231,8 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         ListenerKind::Broker => "PLAINTEXT",
         ListenerKind::Controller => "CONTROLLER",
     };
-    Arc::new(Session {
-        listener: listener.into(),
-        kind,
-        peer: ([127, 0, 0, 1], 1).into(),
-        authentication: Authentication::known(Principal::parse(principal)),
-        host: "127.0.0.1".to_owned(),
-        software: Default::default(),
-        software_mark: Default::default(),
-        by_follower: Default::default(),
-        stream: Default::default(),
-        client_id: Default::default(),
-        mute: Default::default(),
-        blocks_next_request: Default::default(),
-        long_response: Default::default(),
-        diskless_bytes: Default::default(),
-        alive: Arc::default(),
-        misdirected: None,
-        successor: Default::default(),
-        is_on_behalf: false,
-        watched: Default::default(),
-        usage: Default::default(),
-        first_refusal_at: Default::default(),
-        search: Default::default(),
-        offer: Default::default(),
-    })
+    let authentication = Authentication::known(Principal::parse(principal));
+    Arc::new(Session::new(listener.into(), kind, ([127, 0, 0, 1], 1).into(), authentication))
 }
 
 fn bytes_of(outgoing: Outgoing) -> BytesMut {

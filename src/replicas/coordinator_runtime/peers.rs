@@ -7,7 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use vltava_client::partition::Broker;
-use vltava_client::{ClientError, Pool, identity};
+use vltava_client::{ClientError, Connection, Pool};
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
@@ -76,17 +76,13 @@ impl Peers {
         })
     }
 
-    /// Whether the broker `node` knows diskless topics, and has a store for them.
+    /// The connection to the broker `node`.
     ///
     /// # Errors
     /// As for [`Peers::ask`].
-    pub async fn serves_diskless(&self, node: NodeId) -> Result<bool, ErrorCode> {
+    pub async fn connection(&self, node: NodeId) -> Result<Arc<Connection>, ErrorCode> {
         let address = self.address(node).ok_or(ErrorCode::BrokerNotAvailable)?;
-        let asking = async {
-            let connection = self.connections.connection(&address).await?;
-            identity::serves_diskless(&connection).await
-        };
-        asking.await.map_err(Into::into)
+        self.connections.connection(&address).await.map_err(Into::into)
     }
 
     /// The address of the inter-broker listener of `node`, if the broker is alive.

@@ -12,13 +12,8 @@ use tokio::sync::oneshot;
 
 use vltava_log::append::Appended;
 use vltava_log::producers::{Beginning, Origin, VerificationGuard};
-use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
-use vltava_protocol::wire::records::split;
-
-/// The reason why a mirrored topic refuses a change of its log.
-pub const MIRRORED: &str =
-    "The topic is mirrored from another cluster, and is read-only until its mirror is stopped.";
+use vltava_protocol::error::ApiError;
+use vltava_protocol::types::{LeaderEpoch, NONE};
 
 /// The replicas that must have an append before it is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,26 +94,6 @@ impl Append {
     /// An append by a coordinator to its own partition.
     pub(crate) fn from_coordinator(records: Bytes, reply: oneshot::Sender<AppendResult>) -> Self {
         Self { origin: Origin::Coordinator, ..Self::from_client(records, reply) }
-    }
-
-    /// Rejects an append to a mirrored partition, whose log runs from `log_start_offset` to `end`.
-    /// A marker is reported as written: the source decides this log's transactions, and a
-    /// coordinator would retry it for ever.
-    pub(super) fn refuse_as_mirrored(self, end: Offset, log_start_offset: Offset) {
-        let first = split(&self.records).next().and_then(Result::ok);
-        if !first.is_some_and(|batch| batch.header().is_control()) {
-            return self.refuse(ApiError::new(ErrorCode::PolicyViolation, MIRRORED));
-        }
-
-        let appended = Appended {
-            base_offset: end - 1,
-            last_offset: end - 1,
-            append_time: -1,
-            log_start_offset,
-            duplicate: true,
-        };
-        // An error means that the caller is gone.
-        let _ = self.reply.send(Ok(appended));
     }
 
     /// Answers with an error.

@@ -27,9 +27,9 @@ use parking_lot::Mutex;
 
 use super::cleaner::{Registry, dirtiest_first};
 use super::compaction::Compaction;
-use super::purge::purge;
 use super::replica::Replica;
 use super::table::PartitionTable;
+use super::undo::purge::purge;
 use vltava_config::Config;
 use vltava_log::cleaner::{Candidate, candidate};
 use vltava_log::manager::LogManager;

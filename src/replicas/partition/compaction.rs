@@ -15,7 +15,7 @@ use super::replica::Replica;
 use vltava_log::Log;
 use vltava_log::checkpoint::{CLEANER_OFFSETS, RECOVERY_POINTS};
 use vltava_log::cleaner::{
-    Basis, Candidate, Inlining, Limits, Replacement, Stats, Work, encrypt_segment, is_stopped,
+    Basis, Candidate, Limits, Replacement, Stats, Work, encrypt_segment, is_stopped,
 };
 use vltava_metrics::Cleaned;
 use vltava_protocol::bucket::Fill;
@@ -29,8 +29,6 @@ const STRIDE: u64 = 256 << 10;
 const BURST_MS: Millis = 300;
 /// The longest sleep of a thread for the rate, in ms. After that it checks whether its work is still wanted.
 const NAP_MAX_MS: Millis = 300;
-/// The bytes of real batches that are read from shared objects at once.
-const INLINING_BYTES: usize = 8 << 20;
 
 /// One compaction of one log.
 pub(super) struct Compaction {
@@ -44,9 +42,9 @@ pub(super) struct Compaction {
 }
 
 /// The reason why a compaction ended early.
-enum EarlyEnd {
-    /// The partition is not available, with this error. `ErrorCode::None` means that the compaction
-    /// was cancelled.
+pub(super) enum EarlyEnd {
+    Cancelled,
+    /// The partition is not available, with this error.
     Moot(ErrorCode),
     /// The log could not be read or written. The partition is skipped for a while.
     Failed(Error),
@@ -55,7 +53,7 @@ enum EarlyEnd {
 impl EarlyEnd {
     fn into_error(self) -> Error {
         match self {
-            Self::Moot(ErrorCode::None) => ErrorCode::ReplicaNotAvailable.into(),
+            Self::Cancelled => ErrorCode::ReplicaNotAvailable.into(),
             Self::Moot(code) => code.into(),
             Self::Failed(error) => error,
         }
@@ -64,7 +62,7 @@ impl EarlyEnd {
 
 impl From<Error> for EarlyEnd {
     fn from(error: Error) -> Self {
-        if is_stopped(&error) { Self::Moot(ErrorCode::None) } else { Self::Failed(error) }
+        if is_stopped(&error) { Self::Cancelled } else { Self::Failed(error) }
     }
 }
 
@@ -105,12 +103,12 @@ impl Compaction {
                     to_bytes = stats.written_bytes, segments = stats.segments, "compacted a log");
             }
             // The partition has become unavailable, although nobody has cancelled the compaction.
-            Err(EarlyEnd::Moot(code)) if code != ErrorCode::None && self.pacer().is_wanted() => {
+            Err(EarlyEnd::Moot(code)) if self.pacer().is_wanted() => {
                 tracing::warn!(partition = %name, %code, "compaction ended early: the log is not available");
             }
             // The compaction was cancelled, which is no problem.
-            Err(EarlyEnd::Moot(code)) => {
-                tracing::debug!(partition = %name, %code, "compaction ended early");
+            Err(EarlyEnd::Cancelled | EarlyEnd::Moot(_)) => {
+                tracing::debug!(partition = %name, "compaction ended early");
             }
             Err(EarlyEnd::Failed(error)) => {
                 // The log could not be read or written. The cleaner skips it for a while.
@@ -157,9 +155,7 @@ impl Compaction {
             .replica
             .with_log(|log| Ok::<_, Error>((log.prepare_cleaning()?, log.truncations())))
             .await??;
-        if self.replica.is_diskless() {
-            self.inline_references().await?;
-        }
+        self.inline_references().await?;
 
         let damaged_at = basis.damaged_at();
         let result = self.compact(basis, truncations, now, stamp).await;
@@ -174,48 +170,6 @@ impl Compaction {
             self.replica.report_damage(*offset, error);
         }
         result
-    }
-
-    /// Prepares the log of a diskless topic for compaction. Such a log has only references to
-    /// batches in an object store. They are replaced with the real batches, one segment after the
-    /// other, in all segments that may be compacted.
-    async fn inline_references(&self) -> Result<(), EarlyEnd> {
-        let diskless = self.spec.table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
-        let view = self.replica.view().await?;
-        let below = self.candidate.first_uncleanable;
-        // Store the recovery point first, so that no check after a crash begins inside a new
-        // segment.
-        self.checkpoint_recovery_point().await?;
-
-        loop {
-            let log = view.clone();
-            let settings = self.replica.settings().log.clone();
-            let begun = spawn_blocking(move || Inlining::begin(&log, &settings, below));
-            // `None` means that no such segment has references any more.
-            let Some(mut inlining) = begun.await?? else { return Ok(()) };
-
-            while let Some(offsets) = inlining.rest() {
-                let real = match diskless.read_real(&view, offsets, INLINING_BYTES).await {
-                    Ok(real) => real,
-                    // The object store is down, or retention has deleted the segment. A later compaction retries.
-                    Err(Error::Api(refusal)) => return Err(refusal.code.into()),
-                    Err(error) => return Err(error.into()),
-                };
-                let mut pacer = self.pacer();
-                let pushing = spawn_blocking(move || {
-                    inlining.push(&real)?;
-                    // `take` throttles the work, and returns `false` if it has been cancelled.
-                    let is_wanted = pacer.take(real.len() as u64);
-                    Ok::<_, Error>(is_wanted.then_some(inlining))
-                });
-                // `ErrorCode::None` stands for a cancelled compaction.
-                inlining = pushing.await??.ok_or(ErrorCode::None)?;
-            }
-
-            let replacement = spawn_blocking(move || inlining.finish()).await??;
-            let removes_tombstones = false;
-            self.replace(Arc::new(replacement), removes_tombstones).await?;
-        }
     }
 
     /// Compacts the log as Kafka's cleaner does: maps each key to its newest offset, rewrites the
@@ -306,7 +260,7 @@ impl Compaction {
 
     /// Writes the recovery point. Otherwise a check after a crash could begin in the middle of a segment that was
     /// merged, with an old producers' snapshot, and would miss markers that are compacted away.
-    async fn checkpoint_recovery_point(&self) -> Result<(), EarlyEnd> {
+    pub(super) async fn checkpoint_recovery_point(&self) -> Result<(), EarlyEnd> {
         let logs = self.spec.logs.clone();
         let replica = self.replica.clone();
         self.replica
@@ -324,7 +278,7 @@ impl Compaction {
     /// Puts a finished segment in place of the old ones, in two steps in the partition's actor. The
     /// file names are synced after each. `removes_tombstones` tells whether the new segment lacks
     /// tombstones or markers that the old ones have.
-    async fn replace(
+    pub(super) async fn replace(
         &self,
         replacement: Arc<Replacement>,
         removes_tombstones: bool,
@@ -343,7 +297,7 @@ impl Compaction {
             discard(replacement).await;
             // Return an error as it is. Without one, the compaction counts as cancelled.
             marked??;
-            return Err(EarlyEnd::Moot(ErrorCode::None));
+            return Err(EarlyEnd::Cancelled);
         }
 
         // Sync the new file names outside the partition's actor, so that the actor does not wait for the disk.
@@ -377,11 +331,11 @@ impl Compaction {
         if self.replica.with_log(finish).await?? {
             sync_names(replacement).await
         } else {
-            Err(EarlyEnd::Moot(ErrorCode::None))
+            Err(EarlyEnd::Cancelled)
         }
     }
 
-    fn pacer(&self) -> Pacer {
+    pub(super) fn pacer(&self) -> Pacer {
         Pacer {
             spec: self.spec.clone(),
             id: self.replica.id,
@@ -406,7 +360,7 @@ async fn discard(replacement: Arc<Replacement>) {
 }
 
 /// Throttles a compaction thread, and aborts its work when the compaction is cancelled.
-struct Pacer {
+pub(super) struct Pacer {
     spec: CleanerSpec,
     id: TopicIdPartition,
     wanted: Arc<AtomicBool>,
@@ -424,7 +378,7 @@ impl Pacer {
 
     /// Accounts for `bytes` that were read or written, and sleeps as long as the rate limit asks.
     /// Returns whether the compaction should go on.
-    fn take(&mut self, bytes: u64) -> bool {
+    pub(super) fn take(&mut self, bytes: u64) -> bool {
         self.passed += bytes;
         if self.passed < STRIDE {
             return true;

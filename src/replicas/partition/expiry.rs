@@ -21,7 +21,7 @@ const COMMIT_MAX: Duration = Duration::from_secs(2);
 /// Applies retention and compaction to this node's replicas of `topic`, at a time `ahead_ms` in the future.
 pub async fn expire_topic(spec: &CleanerSpec, topic: &str, ahead_ms: Millis) -> Result<(), String> {
     let replicas = spec.table.filtered(|replica| replica.name.topic == topic);
-    if replicas.iter().any(|replica| replica.is_tiered() || replica.is_diskless()) {
+    if replicas.iter().any(|replica| replica.uses_object_store()) {
         return Err("records in object storage cannot be expired; lower retention.ms".to_owned());
     }
 

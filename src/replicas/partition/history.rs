@@ -81,6 +81,11 @@ impl History {
         has_complete && self.clean_since == partition.clean_since.0
     }
 
+    /// The inherited records, if the log's epochs can be compared with theirs. A mirror's are another cluster's.
+    pub(super) fn comparable_inherited(self) -> Option<Inherited> {
+        self.inherited.filter(|_| !self.is_mirrored)
+    }
+
     /// Has `log` remember that it has been in sync since the last unclean election, if so.
     pub(crate) fn store_match(self, log: &mut Log) {
         if self.has_matched && !self.is_adopted && !self.is_mirrored {

@@ -91,12 +91,8 @@ impl Surveyor {
     async fn election_offer(&self, replica: &Replica) -> (LeaderEpoch, Holding) {
         let epoch = replica.leader_epoch();
         // An earlier leader may have told the controller which records it has committed. Other
-        // records at the same offsets do not count towards this log's end. That does not apply to a
-        // mirror, whose epochs are another cluster's.
-        let mut inherited = replica.history().inherited;
-        if inherited.is_some() && replica.settings().is_mirrored {
-            inherited = None;
-        }
+        // records at the same offsets do not count towards this log's end.
+        let inherited = replica.history().comparable_inherited();
         // Ask inside the partition's actor, so that any append of an earlier epoch is written
         // first. There is no answer if the disk is stuck or the log does not open.
         let asking = replica.with_log(move |log| reliable_end(log, epoch, inherited));

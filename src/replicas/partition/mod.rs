@@ -53,8 +53,9 @@
 //!
 //! # Other files
 //!
-//! * `undo/` restores deleted records, `purge.rs` erases them, `shrinking.rs` frees their room on a full disk.
+//! * `undo/` restores and erases deleted records, `shrinking.rs` frees their room on a full disk.
 //! * `at_rest.rs` answers for logs that are not open, and `bulk.rs` uses the disks for many replicas at once.
+//! * `diskless/` has the appends and the compaction of diskless topics, and `mirrored.rs` refuses appends to mirrors.
 //! * `encrypting.rs` encrypts the records that are older than their topic's master key.
 
 mod actor;
@@ -63,13 +64,13 @@ pub mod at_rest;
 pub mod bulk;
 mod cleaner;
 pub mod cleaner_actor;
-mod collecting;
 mod compaction;
 mod configs;
 pub(crate) mod damage;
 mod deletion;
 mod directories;
 pub mod disk_health;
+mod diskless;
 mod encrypting;
 pub mod expiry;
 pub mod fence_refusals;
@@ -85,14 +86,13 @@ mod leading;
 pub mod log_ends;
 pub mod machine;
 pub mod manager_actor;
+pub mod mirrored;
 pub mod mover_actor;
 mod name_queue;
 mod opening;
 mod places;
-mod purge;
 pub mod replica;
 pub mod reports;
-mod reused_names;
 pub(crate) mod settings;
 mod shrinking;
 mod sole_copy;

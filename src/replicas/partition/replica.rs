@@ -304,6 +304,11 @@ impl Replica {
         self.settings().log.diskless
     }
 
+    /// Whether records of the partition may be in the object store.
+    pub fn uses_object_store(&self) -> bool {
+        self.is_tiered() || self.is_diskless()
+    }
+
     /// The counts of its traffic, which also count for the topic's metrics.
     pub const fn traffic(&self) -> &Arc<PartitionCounts> {
         &self.traffic

@@ -30,12 +30,7 @@ mod tier;
 pub use catalog::Catalog;
 pub use copies::RemoteSegments;
 pub use copy::{RemoteSegment, RemoteSegmentState};
-pub use tier::Tier;
-
-/// The warning of a broker that has tiered topics, and no tiered storage.
-pub const SYSTEM_IS_OFF: &str = "remote.log.storage.system.enable is off here, so tiered topics are not uploaded, their remote segments are not \
-     read, and their local segments stay (turn it on again; remote.log.copy.disable=true makes a topic's remote \
-     segments read-only). Diskless topics can be neither written nor read";
+pub use tier::{SYSTEM_IS_OFF, Tier};
 
 #[cfg(test)]
 mod tests;

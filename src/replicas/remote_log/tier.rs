@@ -20,6 +20,11 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::problems::{Code, Problem, Severity};
 use vltava_protocol::types::{Offset, PartitionId, TopicIdPartition};
 
+/// The warning of a broker that has tiered topics, and no tiered storage.
+pub const SYSTEM_IS_OFF: &str = "remote.log.storage.system.enable is off here, so tiered topics are not uploaded, their remote segments are not \
+     read, and their local segments stay (turn it on again; remote.log.copy.disable=true makes a topic's remote \
+     segments read-only). Diskless topics can be neither written nor read";
+
 /// The tiered storage of a node.
 pub struct Tier {
     /// The store with the remote segments.

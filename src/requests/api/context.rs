@@ -23,13 +23,13 @@ use super::authentication::Authentication;
 use super::clients::{Clients, Connected};
 use super::fetch_session::FetchSessions;
 use super::long::LongRequests;
-use super::lost_topics::LostTopics;
 use super::policy::Policy;
 use super::producer_ids::ProducerIds;
 use super::refused_batches::RefusedBatches;
 use super::schemas::Store;
 use super::share_session::ShareSessions;
 use super::throttle::Meter;
+use super::undo::lost_topics::LostTopics;
 use super::verification::PartitionOfTransaction;
 use vltava_broker::healer_reports::HealerReports;
 use vltava_broker::in_sync_actor::InSync;
@@ -134,6 +134,42 @@ pub struct Session {
     /// The mirror link that takes the connection over after the current response, and the address
     /// of the peer's broker.
     pub offer: OnceLock<Box<(Arc<Offers>, String)>>,
+}
+
+impl Session {
+    /// The state of a connection from `peer` that has had no request yet.
+    pub fn new(
+        listener: Arc<str>,
+        kind: ListenerKind,
+        peer: SocketAddr,
+        authentication: Authentication,
+    ) -> Self {
+        Self {
+            listener,
+            kind,
+            peer,
+            host: super::authorize::java_host_address(peer.ip()),
+            authentication,
+            software: Default::default(),
+            software_mark: Default::default(),
+            by_follower: Default::default(),
+            stream: Default::default(),
+            client_id: Default::default(),
+            mute: Default::default(),
+            blocks_next_request: Default::default(),
+            long_response: Default::default(),
+            diskless_bytes: Default::default(),
+            alive: Default::default(),
+            misdirected: None,
+            successor: Default::default(),
+            is_on_behalf: false,
+            watched: Default::default(),
+            usage: Default::default(),
+            first_refusal_at: Default::default(),
+            search: Default::default(),
+            offer: Default::default(),
+        }
+    }
 }
 
 /// Longer client ids are not kept between requests, in bytes.
@@ -326,8 +362,7 @@ impl Call {
             misdirected: self.session.misdirected.clone(),
             is_direct: self.session.kind == ListenerKind::Controller
                 && self.session.misdirected.is_none(),
-            visible_tags: Vec::new(),
-            may_sync_mirror: false,
+            rights: Default::default(),
         }
     }
 
@@ -377,6 +412,7 @@ pub trait MirrorService: Any + Send + Sync {
 
 /// The node's shared state and services, as request handlers access them.
 pub struct Context {
+    // The node and the cluster.
     pub node_id: NodeId,
     /// The cluster's id; empty while the node waits to format its disk.
     pub cluster_id: String,
@@ -391,67 +427,58 @@ pub struct Context {
     pub image: Arc<ArcSwap<Image>>,
     /// The last offset of the metadata log that `image` includes; −1 before anything is loaded.
     pub shown: Arc<watch::Sender<Offset>>,
-    /// This node's replicas.
-    pub partitions: Arc<PartitionTable>,
-    /// The log directories; none on a node that is not a broker.
-    pub logs: Option<Arc<LogManager>>,
-    /// Compares replicas; none without log directories.
-    pub comparer: Option<Arc<Comparer>>,
-    /// Moves replicas between the log directories.
-    pub mover: Handle<Mover>,
-    /// Proposes in-sync sets to the controller.
-    pub in_sync: Handle<InSync>,
-    /// What each client costs.
-    pub clients: Clients,
-    /// When each topic was last written and read.
-    pub topic_usage: super::topic_usage::TopicUsage,
-    /// The requests that run on threads of their own.
-    pub long: Arc<LongRequests>,
-    /// The latest responses with all topics.
-    pub shared_metadata: super::SharedMetadata,
-    pub fetch_sessions: FetchSessions,
-    /// The reads from remote storage.
-    pub readers: Arc<Readers>,
-    pub share_sessions: ShareSessions,
     /// The metadata quorum.
     pub quorum: Quorum,
     /// The active controller, in this process or in another.
     pub controller: ControllerClient,
-    /// The queued verifications of transaction partitions, batched by the broker that is their transaction coordinator.
-    pub verifications: Arc<BrokerBatches<PartitionOfTransaction>>,
-    /// The transaction markers that wait for partition leaders on other brokers.
-    pub markers: Arc<BrokerBatches<WritableTxnMarker>>,
     /// Connections to other brokers, for requests about the partitions that they lead.
     pub brokers: Peers,
+    /// The requests that run on threads of their own.
+    pub long: Arc<LongRequests>,
+    /// The latest responses with all topics.
+    pub shared_metadata: super::SharedMetadata,
+    /// The node's counters and histograms.
+    pub metrics: Arc<Metrics>,
+    /// Receives the metrics that clients push, if that is enabled.
+    pub telemetry: Option<Arc<Telemetry>>,
+
+    // Partitions.
+    /// This node's replicas.
+    pub partitions: Arc<PartitionTable>,
+    /// The log directories; none on a node that is not a broker.
+    pub logs: Option<Arc<LogManager>>,
+    /// Moves replicas between the log directories.
+    pub mover: Handle<Mover>,
+    /// Proposes in-sync sets to the controller.
+    pub in_sync: Handle<InSync>,
+    pub fetch_sessions: FetchSessions,
+    /// The reads from remote storage.
+    pub readers: Arc<Readers>,
     /// Blocks of producer ids.
     pub producer_ids: ProducerIds,
     /// The refused batches that their producers may send again.
     pub refused_batches: RefusedBatches,
-    /// The topics that open transactions may have lost.
-    pub lost_topics: LostTopics,
-    /// What the tenants use on this broker.
-    pub tenants: super::tenants::Tenants,
-    /// The `ListenerSpec` of each running listener, by name. A mirror link needs it to serve
-    /// requests on a connection that the link has opened.
-    pub serving: Mutex<BTreeMap<String, Weak<dyn Any + Send + Sync>>>,
-    /// Lines for `cluster status` about clocks, settings without effect and paused deletions.
-    pub notices: Mutex<Vec<String>>,
-    /// The safety settings in the files of the other controllers, as far as they have told them.
-    pub controller_files: Mutex<BTreeMap<NodeId, vltava_config::dynamic::Settings>>,
-    /// The latest results of the node's periodic health checks.
-    pub health_checks: super::outlook::HealthCheckResults,
+    /// The quota on records that this node sends to followers.
+    pub leader_quota: ReplicationQuota,
+
+    // Coordinators.
     /// The group coordinator's shards.
     pub groups: Shards<GroupMachine>,
     /// The transaction coordinator's shards.
     pub transactions: Shards<TransactionMachine>,
+    /// The queued verifications of transaction partitions, batched by the broker that is their transaction coordinator.
+    pub verifications: Arc<BrokerBatches<PartitionOfTransaction>>,
+    /// The transaction markers that wait for partition leaders on other brokers.
+    pub markers: Arc<BrokerBatches<WritableTxnMarker>>,
     /// The share coordinator's shards on this node.
     pub share_coordinator: ShareCoordinator,
     /// Reaches the share coordinators, on this node and others.
     pub share_persister: Persister,
     /// The share partitions that this node leads.
     pub share_partitions: SharePartitions,
-    /// The node's counters and histograms.
-    pub metrics: Arc<Metrics>,
+    pub share_sessions: ShareSessions,
+
+    // Security and quotas.
     /// The security in force for each listener that is open, by its name.
     pub listeners: Mutex<BTreeMap<String, Weak<ArcSwap<ListenerSecurity>>>>,
     /// Decides about permissions; none if everything is allowed.
@@ -462,16 +489,32 @@ pub struct Context {
     pub audit: Option<Arc<Audit>>,
     /// The recent refusals, whose repetitions are only counted.
     pub refusals: super::refusals::Refusals,
-    /// This node's copy of the cluster's history.
-    pub history: Arc<History>,
     /// Quotas of clients.
     pub quotas: Arc<Quotas>,
+
+    // Vltava's additions: diagnosis and healing.
+    /// What each client costs.
+    pub clients: Clients,
+    /// When each topic was last written and read.
+    pub topic_usage: super::topic_usage::TopicUsage,
+    /// This node's copy of the cluster's history.
+    pub history: Arc<History>,
+    /// Lines for `cluster status` about clocks, settings without effect and paused deletions.
+    pub notices: Mutex<Vec<String>>,
+    /// The safety settings in the files of the other controllers, as far as they have told them.
+    pub controller_files: Mutex<BTreeMap<NodeId, vltava_config::dynamic::Settings>>,
+    /// The latest results of the node's periodic health checks.
+    pub health_checks: super::outlook::HealthCheckResults,
+    /// Compares replicas; none without log directories.
+    pub comparer: Option<Arc<Comparer>>,
     /// The brokers' reports to the healer, and the healer's state.
     pub healer: Arc<HealerReports>,
-    /// The quota on records that this node sends to followers.
-    pub leader_quota: ReplicationQuota,
-    /// Receives the metrics that clients push, if that is enabled.
-    pub telemetry: Option<Arc<Telemetry>>,
+
+    // Vltava's additions: one field for each other feature, and `serving` for mirrors.
+    /// The topics that open transactions may have lost.
+    pub lost_topics: LostTopics,
+    /// What the tenants use on this broker.
+    pub tenants: super::tenants::Tenants,
     /// This broker's in-memory state of the schema registry.
     pub schemas: Store,
     /// The store of Iceberg tables, and the reports of their writers.
@@ -480,6 +523,9 @@ pub struct Context {
     pub captures: super::captures::Captures,
     /// The broker's cluster mirrors.
     pub mirrors: Box<dyn MirrorService>,
+    /// The `ListenerSpec` of each running listener, by name. A mirror link needs it to serve
+    /// requests on a connection that the link has opened.
+    pub serving: Mutex<BTreeMap<String, Weak<dyn Any + Send + Sync>>>,
 }
 
 impl Context {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::context::Call;
 use vltava_controller::client::Origin;
 use vltava_controller::handle::ControllerHandle;
-use vltava_controller::requests::{Exchange, RequestContext};
+use vltava_controller::requests::{Exchange, RequestContext, Rights};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::Principal;
 use vltava_protocol::types::Millis;
@@ -53,24 +53,16 @@ where
 }
 
 /// Like `ask`, for a change of settings.
-///
-/// `visible_tags` are the tags whose masks the caller may lift, and `may_sync_mirror` tells whether
-/// it may give a mirrored topic the settings of its source. Only a controller on this node gets
-/// these two; a remote one finds them itself.
+/// Only a controller on this node gets the caller's `rights`; a remote one finds them itself.
 pub(super) async fn ask_for_settings<E>(
     call: &Call,
     request: E,
-    visible_tags: Vec<String>,
-    may_sync_mirror: bool,
+    rights: Rights,
 ) -> Result<<E as Exchange>::Reply, ErrorCode>
 where
     E: Exchange + Request<Response = <E as Exchange>::Reply> + Clone,
 {
-    let context = RequestContext {
-        visible_tags,
-        may_sync_mirror,
-        ..call.controller_context(Some(TIMEOUT_MS))
-    };
+    let context = RequestContext { rights, ..call.controller_context(Some(TIMEOUT_MS)) };
     ask_with_context(call, request, TIMEOUT_MS, context).await
 }
 

@@ -57,7 +57,8 @@
 //! * `producer_ids.rs` hands out producer ids.
 //! * `injected/`: the faults of `dev --test`.
 //! * `masks/` masks fields for readers without the right.
-//! * `moved.rs` redirects clients after a planned switchover to another cluster.
+//! * `mirrors/` redirects clients after a planned switch to another cluster.
+//! * `undo/`, `diskless.rs`, `tenants.rs`, `tables.rs` and `captures.rs` have the parts of those features.
 //! * `auto_create.rs` creates topics on demand.
 //! * `questions.rs` has the questions that our tools and nodes ask a broker, each with its permission.
 //! * `clients.rs` counts what each client costs.
@@ -85,6 +86,7 @@ mod coordinating;
 mod deadline;
 pub mod decision;
 mod dedup;
+mod diskless;
 mod events;
 mod events_of_topic;
 pub mod fetch_session;
@@ -93,11 +95,9 @@ pub mod injected;
 mod isolation;
 mod latest_offsets;
 pub mod long;
-pub(crate) mod lost_topics;
 pub mod masks;
-mod moved;
+mod mirrors;
 pub mod node_topics;
-mod only_vltava;
 mod outdated;
 pub mod permissions;
 pub mod policy;
@@ -113,16 +113,16 @@ mod share_access;
 pub(crate) mod share_end;
 pub(crate) mod share_session;
 mod software;
-mod standby;
 pub(crate) mod throttle;
 mod time_slice;
 mod topic_defaults;
 mod topic_rules;
 pub mod transactions;
-mod undo;
+pub(crate) mod undo;
 pub(crate) mod verification;
 
 pub use handlers::metadata_of_all::SharedMetadata;
+use mirrors::{moved, standby};
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

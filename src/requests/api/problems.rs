@@ -366,7 +366,7 @@ fn tiered_storage_problems(context: &Context) -> Vec<Problem> {
         return tier.problems();
     }
     let replicas = context.partitions.all();
-    let tiered = replicas.iter().filter(|replica| replica.is_tiered() || replica.is_diskless());
+    let tiered = replicas.iter().filter(|replica| replica.uses_object_store());
     let topics: BTreeSet<_> = tiered.map(|replica| replica.name.topic.as_str()).collect();
     if topics.is_empty() {
         return Vec::new();

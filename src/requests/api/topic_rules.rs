@@ -8,12 +8,12 @@
 use std::sync::Arc;
 
 use super::config_changes::current_config;
-use super::context::{Call, Context};
-use super::{permissions, topic_defaults};
+use super::context::Context;
+use super::topic_defaults;
 use vltava_config::topic_rules::{Topic, TopicRules};
 use vltava_config::{Config, safety};
 use vltava_controller::topic_rules::{check_new_topic, check_partition_count, check_reassignment};
-use vltava_metadata::{Image, mirrors};
+use vltava_metadata::Image;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::feature;
@@ -210,13 +210,4 @@ pub(super) async fn refuse_settings<R>(
         }
     }
     results
-}
-
-/// Whether a change of settings may come from the sync of a mirror: a resource in `names` is a mirrored topic, and the
-/// caller may change the cluster's settings, as the owner of a link does. False if there are no rules.
-pub(super) async fn may_sync_mirror(call: &Call, names: &[&str]) -> bool {
-    let image = call.context.image();
-    let is_mirror_with_rules = names.iter().any(|name| mirrors::is_mirrored(&image, name))
-        && TopicRules::from_config(&current_config(&call.context, &image)).is_some();
-    is_mirror_with_rules && call.may_cluster(&permissions::INCREMENT_CONFIGS).await
 }

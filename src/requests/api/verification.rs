@@ -33,10 +33,10 @@ use vltava_log::producers::Beginning;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::topic_id;
 use vltava_protocol::types::{
     LeaderEpoch, NONE, NodeId, TRANSACTION_TOPIC, TopicId, TopicPartition,
 };
-use vltava_protocol::undo;
 use vltava_protocol::wire::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
     AddPartitionsToTxnTransaction,
@@ -248,7 +248,7 @@ impl BatchItem for PartitionOfTransaction {
                     name: topic.clone(),
                     partitions: vec![*partition],
                     // The topic's id tells it from a deleted topic of the same name.
-                    unknown_tags: undo::naming(item.topic_id),
+                    unknown_tags: topic_id::naming(item.topic_id),
                 }),
             }
         }

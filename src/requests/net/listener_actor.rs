@@ -11,8 +11,7 @@
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
@@ -26,8 +25,8 @@ use super::handshake::{CurrentSecurity, HandshakeError, greet};
 use super::limits::{ConnectionLimits, Counted};
 use super::{access, proxy};
 use crate::api::authentication::{Authentication, report_handshake};
-use crate::api::context::{Context as ApiContext, Mute, Session};
-use crate::api::{Refusal, authorize, share_end};
+use crate::api::context::{Context as ApiContext, Session};
+use crate::api::{Refusal, share_end};
 use vltava_network::occupants::{Occupant, after_failed_accept};
 use vltava_network::tls::PeerChain;
 use vltava_network::transport::{Admission, Detached, Listener, Stream};
@@ -450,31 +449,7 @@ async fn serve(connection: Connection, mut accepted: Accepted) {
 
 /// The state of a new connection of the listener.
 fn session(spec: &ListenerSpec, peer: SocketAddr, authentication: Authentication) -> Session {
-    Session {
-        listener: spec.name.clone(),
-        kind: spec.kind,
-        peer,
-        host: authorize::java_host_address(peer.ip()),
-        authentication,
-        software: Default::default(),
-        software_mark: Default::default(),
-        by_follower: AtomicBool::new(false),
-        stream: Default::default(),
-        client_id: OnceLock::new(),
-        mute: Mute::default(),
-        blocks_next_request: AtomicBool::new(false),
-        long_response: Arc::default(),
-        diskless_bytes: AtomicUsize::new(0),
-        alive: Arc::default(),
-        misdirected: None,
-        successor: OnceLock::new(),
-        is_on_behalf: false,
-        usage: OnceLock::new(),
-        first_refusal_at: Default::default(),
-        search: Default::default(),
-        offer: OnceLock::new(),
-        watched: Default::default(),
-    }
+    Session::new(spec.name.clone(), spec.kind, peer, authentication)
 }
 
 /// Serves a connection that this broker has opened to another cluster for a mirror link. The peer

@@ -272,6 +272,12 @@ impl PartitionActor {
         self.check_log(ctx);
     }
 
+    /// Updates the actor after other code has worked on the log.
+    pub(super) fn after_work(&mut self, ctx: &mut Context<Self>) {
+        self.publish_mirrored(ctx);
+        self.check_log(ctx);
+    }
+
     /// Marks the whole log of a mirrored partition's leader as written. Its records do not come through the inbox.
     pub(in crate::partition) fn publish_mirrored(&mut self, ctx: &mut Context<Self>) {
         let leads = self.catch_up_with_leadership(ctx).may_lead;

@@ -13,6 +13,7 @@
 //! others.
 
 pub(super) mod committing;
+mod gate;
 pub(super) mod inbox;
 pub(super) mod lifecycle;
 pub(super) mod relocation;
@@ -34,11 +35,11 @@ use super::reports::Reporter;
 use super::status::{Cause, Occasion};
 use super::table::PartitionTable;
 use committing::{Leadership, Uncommitted};
+use gate::AppendGate;
 use inbox::Notice;
 use verifying::{Admission, VerificationRequest, Verifying};
 use vltava_log::Log;
 use vltava_log::append::{Appended, PendingAppend};
-use vltava_log::producers::Origin;
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -281,55 +282,6 @@ impl PartitionActor {
     }
 }
 
-/// Decides which appends of one group the partition takes.
-struct AppendGate<'a> {
-    replica: &'a Replica,
-    /// Whether this node was the leader, with a log ready to be written, when the group began.
-    may_lead: bool,
-    has_enough_in_sync: bool,
-    /// Whether the topic is a read-only copy from another cluster.
-    is_mirrored: bool,
-    /// Whether the topic refuses producers, because another cluster takes its writes or is about to.
-    is_fenced: bool,
-}
-
-impl<'a> AppendGate<'a> {
-    fn new(replica: &'a Replica, log: &mut Log, may_lead: bool) -> Self {
-        let has_enough_in_sync = replica.has_enough_in_sync();
-        let (is_mirrored, is_fenced) = prepare_mirror(replica, log);
-        Self { replica, may_lead, has_enough_in_sync, is_mirrored, is_fenced }
-    }
-
-    /// Returns `append` if it may be written. Otherwise answers it with an error.
-    #[inline]
-    fn pass_or_refuse(&self, append: Append, log: &Log, now: Millis) -> Option<Append> {
-        // Checked now, because the leadership may have changed while the append waited.
-        if let Err(code) = self.replica.check_leader(append.leader_epoch) {
-            append.refuse(code);
-            return None;
-        }
-        if !self.may_lead {
-            append.refuse(ErrorCode::NotLeaderOrFollower);
-            return None;
-        }
-        if self.is_fenced && append.origin == Origin::Client {
-            self.replica.fence_refusals.lock().note(now);
-            append.refuse(ErrorCode::NotLeaderOrFollower);
-            return None;
-        }
-        // `is_planted` switches on a deliberate bug, which the simulator must find.
-        if self.is_mirrored && !vltava_runtime::faults::is_planted("mirror-takes-writes") {
-            append.refuse_as_mirrored(log.log_end_offset(), log.log_start_offset());
-            return None;
-        }
-        if append.acks == Acks::All && !self.has_enough_in_sync {
-            append.refuse(ErrorCode::NotEnoughReplicas);
-            return None;
-        }
-        Some(append)
-    }
-}
-
 /// Appends `group` to the leader's log, which puts the result of each append into `group`.
 fn append_group(
     spec: &PartitionSpec,
@@ -349,18 +301,6 @@ fn append_group(
     before_copying(group.iter().map(|append| append.records.len()).sum());
     log.append_as_leader(group, epoch, time)?;
     Ok(())
-}
-
-/// Makes the leader of a stopped mirror forget the producers of its source. Returns whether the
-/// topic is still mirrored, and whether it is fenced.
-fn prepare_mirror(replica: &Replica, log: &mut Log) -> (bool, bool) {
-    let settings = replica.settings();
-    if let Some(end) = settings.mirrored_end(replica.id.partition, log.view())
-        && let (true, epoch) = log.view().leadership()
-    {
-        log.forget_producers_before(if settings.is_switched { 0 } else { end }, epoch);
-    }
-    (settings.is_mirrored, settings.is_fenced)
 }
 
 /// Logs a failed write. Producers retry many times a second, so a shortage is logged once until the log has grown.
@@ -447,12 +387,6 @@ impl Handler<Exchange> for PartitionActor {
 }
 
 impl PartitionActor {
-    /// Updates the actor after other code has worked on the log.
-    fn after_work(&mut self, ctx: &mut Context<Self>) {
-        self.publish_mirrored(ctx);
-        self.check_log(ctx);
-    }
-
     /// Runs `work` before anything else. After a handler calls `ctx.wait`, one spawned future may still run; it could
     /// open the log again that the handler has taken.
     pub(super) fn run_exclusively(

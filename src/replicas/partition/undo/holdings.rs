@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::purge;
 use super::{unnoted, unreadable};
-use crate::partition::purge;
 use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
 use vltava_log::kept::Kind;

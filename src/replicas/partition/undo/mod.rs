@@ -6,6 +6,8 @@
 //! `unnoted` and `unreadable` find what that list may lack.
 
 mod holdings;
+pub(super) mod purge;
+pub(super) mod reused_names;
 mod unnoted;
 mod unreadable;
 

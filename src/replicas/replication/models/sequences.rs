@@ -247,7 +247,7 @@ fn the_search_finds_nothing() {
     holds("sequences", &World::new(3, 2, 1));
     let recreated = World { gaps_until: Some(NOW), ..World::new(3, 2, 1) };
     holds("sequences after a deletion", &recreated);
-    holds("sequences after an undo", &World { restored_end: 1, ..recreated });
+    holds("sequences in a restored topic", &World { restored_end: 1, ..recreated });
 }
 
 #[test]

@@ -19,8 +19,8 @@ use crate::api::permissions;
 use crate::api::transactions::{ask, fenced_before};
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::topic_id::may_mean;
 use vltava_protocol::types::{PartitionId, TopicPartition, is_internal_topic};
-use vltava_protocol::undo::may_mean;
 use vltava_protocol::wire::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,

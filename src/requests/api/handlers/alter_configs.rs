@@ -11,6 +11,7 @@ use crate::api::schemas::protection::check_policy;
 use crate::api::{config_changes, forward, permissions, topic_rules};
 use vltava_config::Config;
 use vltava_config::dynamic::Settings;
+use vltava_controller::requests::Rights;
 use vltava_controller::topic_rules::check_replacement_rules;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::masks::MASKED_TAGS;
@@ -79,13 +80,10 @@ async fn ask_controller(
     // caller uncover only the tags that the caller may see, and cannot check that itself.
     let changes = Vec::from_iter(resources.iter().map(guarded_change));
     let visible_tags = guards::readable_resources(call, &changes).await;
-    // A mirror may give a topic the settings of its source even if they break the operator's
-    // rules. That exception exists only in IncrementalAlterConfigs.
-    let may_sync_mirror = false;
+    let rights = Rights { visible_tags, ..Rights::default() };
 
     let forwarded = AlterConfigsRequest { resources, ..request.clone() };
-    let response =
-        forward::ask_for_settings(call, forwarded, visible_tags, may_sync_mirror).await?;
+    let response = forward::ask_for_settings(call, forwarded, rights).await?;
     Ok(response.responses)
 }
 

@@ -76,7 +76,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let mut response = response(&call);
     // Tell a Vltava client that this node is Vltava too, and whether it has an object store for
     // diskless topics.
-    let has_store = call.context.partitions.diskless().is_some();
+    let has_store = call.context.partitions.tier().is_some();
     identity::attach(&mut response.unknown_tags, &request.client_software_name, has_store);
     // Other nodes compare their clocks and safety settings with this node's ("the survey"). They
     // get these only if the connection has logged in, or needs no login.

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use crate::api::context::Call;
-use crate::api::only_vltava::refuse_diskless;
+use crate::api::diskless::refuse_diskless;
 use crate::api::{forward, permissions, topic_defaults, topic_rules, undo};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::METADATA_TOPIC;

@@ -10,7 +10,7 @@
 use super::delete_share_group_offsets::{delete_states, is_gone, report_deletions};
 use super::share_group_heartbeat::ask;
 use crate::api::context::{Call, Context};
-use crate::api::{dedup, permissions, undo};
+use crate::api::{dedup, permissions};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_groups::share::request::{ShareReply, ShareRequest};
 use vltava_protocol::error::ErrorCode;
@@ -64,11 +64,7 @@ async fn delete(call: &Call, group_id: &str) -> Result<(), ErrorCode> {
 }
 
 async fn delete_group(call: &Call, group_id: &str) -> Result<(), ErrorCode> {
-    let request = undo::with_sender(
-        call,
-        GroupRequest::Delete { group_ids: vec![group_id.to_owned()] },
-        false,
-    );
+    let request = call.signed(GroupRequest::Delete { group_ids: vec![group_id.to_owned()] });
     let GroupReply::Delete(results) = call.context.groups.ask(group_id, request).await? else {
         return Err(ErrorCode::UnknownServerError);
     };

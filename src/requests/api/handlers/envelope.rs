@@ -22,7 +22,7 @@ use crate::api::answer::{Answer, Outgoing, Part, Pending};
 use crate::api::authentication::Authentication;
 use crate::api::context::{Call, Session};
 use crate::api::table::decode;
-use crate::api::{Refusal, authorize, dispatch, frame, permissions};
+use crate::api::{Refusal, dispatch, frame, permissions};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::Principal;
 use vltava_protocol::wire::api_key::ApiKey;
@@ -93,37 +93,17 @@ pub(in crate::api) fn session(
         .ok()
         .and_then(|(data, _)| Principal::from_wire(&data))
         .ok_or(ErrorCode::PrincipalDeserializationFailure)?;
+    // The envelope has no port. It is not needed: nothing is sent to the client from here, and ACLs only use
+    // addresses. A throttle time is in the response, and the client's broker applies it.
+    let peer = SocketAddr::new(ip, 0);
+    let broker = &call.session;
     Ok(Session {
-        listener: call.session.listener.clone(),
-        kind: call.session.kind,
-        // The envelope has no port. It is not needed: nothing is sent to the client from here, and ACLs only use
-        // addresses.
-        peer: SocketAddr::new(ip, 0),
-        host: authorize::java_host_address(ip),
-        authentication: Authentication::known(principal),
         // The broker's software name and version: the envelope does not carry the client's.
-        software: call.session.software.clone(),
-        software_mark: Default::default(),
-        by_follower: Default::default(),
-        stream: Default::default(),
-        client_id: Default::default(),
-        // Nothing is muted here: the throttle time is in the response, and the client's broker
-        // applies it.
-        mute: Default::default(),
-        blocks_next_request: Default::default(),
-        long_response: Default::default(),
-        diskless_bytes: Default::default(),
-        alive: Arc::default(),
+        software: broker.software.clone(),
         // A flag that is set if the inner request finds no active controller on this node.
         misdirected: Some(Arc::default()),
-        successor: Default::default(),
-        // This marks only a session that replaces the broker's own for a whole connection.
-        is_on_behalf: false,
-        watched: call.session.watched.clone(),
-        usage: Default::default(),
-        first_refusal_at: Default::default(),
-        search: Default::default(),
-        offer: Default::default(),
+        watched: broker.watched.clone(),
+        ..Session::new(broker.listener.clone(), broker.kind, peer, Authentication::known(principal))
     })
 }
 

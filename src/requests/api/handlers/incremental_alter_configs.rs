@@ -11,9 +11,10 @@ use crate::api::context::Call;
 use crate::api::masks::guards;
 use crate::api::masks::spelling::{Tags, refuse_misspelt_tags};
 use crate::api::schemas::protection::check_policy;
-use crate::api::{captures, forward, permissions, tables, topic_rules};
+use crate::api::{captures, forward, mirrors, permissions, tables, topic_rules};
 use vltava_config::Config;
 use vltava_config::dynamic::Operation;
+use vltava_controller::requests::Rights;
 use vltava_controller::topic_rules::check_incremental_rules;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
@@ -124,11 +125,12 @@ async fn ask_controller(
     // A mirror may give a topic the settings of its source, even against the operator's rules.
     let names: Vec<&str> =
         resources.iter().map(|resource| resource.resource_name.as_str()).collect();
-    let may_sync_mirror = topic_rules::may_sync_mirror(call, &names).await;
+    let may_sync_mirror = mirrors::may_sync_mirror(call, &names).await;
 
     let forwarded = IncrementalAlterConfigsRequest { resources, ..request.clone() };
     let response =
-        forward::ask_for_settings(call, forwarded, visible_tags, may_sync_mirror).await?;
+        forward::ask_for_settings(call, forwarded, Rights { visible_tags, may_sync_mirror })
+            .await?;
     Ok(response.responses)
 }
 

@@ -44,7 +44,7 @@ pub(super) async fn run_locally(searches: &[&Search]) -> Vec<Result<Found, Error
 impl Search {
     /// Whether records of the partition may be in remote storage.
     pub(super) fn is_remote(&self) -> bool {
-        self.replica.is_diskless() || self.replica.is_tiered()
+        self.replica.uses_object_store()
     }
 
     /// Searches the remote and the local segments.

@@ -15,7 +15,6 @@ use crate::api::undo;
 use vltava_groups::commit_messages::{CommitRequest, CommitResponse};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::extensions::tag;
 use vltava_protocol::json::decode;
 use vltava_protocol::undo::Restoring;
 use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
@@ -31,8 +30,7 @@ pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> Offs
     }
 
     let has_ids = call.version >= 10;
-    // `vltava undo` marks its request with a tagged field, which counts only with topic names.
-    let undo_tag = if has_ids { None } else { request.unknown_tags.get(tag::UNDO) };
+    let undo_tag = undo::restoration(&request, call.version);
     let restores = undo_tag.is_some();
     // The field describes the restoration. If it cannot be read, the commit could hit another topic
     // of the same name, so it is refused.
@@ -59,7 +57,7 @@ pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> Offs
     let is_member = request.generation_id_or_member_epoch >= 0;
     let commit = GroupRequest::CommitOffsets { request, version: call.version };
     // A commit from outside the group, such as a tool's, carries its sender for `vltava undo`.
-    let commit = if is_member { commit } else { undo::with_sender(&call, commit, restores) };
+    let commit = if is_member { commit } else { call.signed(commit) };
     response.merge(match call.context.groups.ask(&group_id, commit).await {
         Ok(GroupReply::CommitOffsets(committed)) => committed,
         Ok(_) => refusal,

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use crate::api::context::Call;
-use crate::api::{permissions, undo};
+use crate::api::permissions;
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
@@ -34,9 +34,7 @@ pub(crate) async fn handle(
     }
 
     let group_id = request.group_id.clone();
-    // The coordinator keeps the deleted offsets for `vltava undo`, with the name of the sender.
-    let restores = false;
-    let delete = undo::with_sender(&call, GroupRequest::DeleteOffsets(request), restores);
+    let delete = call.signed(GroupRequest::DeleteOffsets(request));
     match call.context.groups.ask(&group_id, delete).await? {
         GroupReply::DeleteOffsets(response) if response.error_code != 0 => Ok(response),
         GroupReply::DeleteOffsets(response) => Ok(merge(refused, response)),

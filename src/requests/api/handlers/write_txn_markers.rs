@@ -23,8 +23,8 @@ use crate::api::permissions;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::events::Kind;
+use vltava_protocol::extensions::topic_id::may_mean;
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, PartitionId, TopicIdPartition};
-use vltava_protocol::undo::may_mean;
 use vltava_protocol::wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,

@@ -10,7 +10,7 @@ use vltava_protocol::events::{Event, Kind};
 use vltava_protocol::json::decode;
 
 /// The event of the capture `name`, whose entry changes from the first of `texts` to the second.
-pub(super) fn describe(name: &str, texts: [Option<String>; 2]) -> Option<Event> {
+pub(crate) fn describe(name: &str, texts: [Option<String>; 2]) -> Option<Event> {
     let [before, after] = texts.map(|text| decode::<Capture>(text?).ok());
     let text = match (before, after) {
         (None, None) => return None,

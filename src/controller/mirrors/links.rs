@@ -7,10 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::mirror_settings::check_effect;
-use crate::mirrors::{
-    Decided, entry_record, invalid, link_not_found, parse_entry, policy_violation,
-};
+use super::link_settings::check_effect;
+use super::{Decided, entry_record, invalid, link_not_found, parse_entry, policy_violation};
 use crate::names;
 use vltava_config::{Config, validate_topic_values};
 use vltava_metadata::{Image, mirrors, support, switches};

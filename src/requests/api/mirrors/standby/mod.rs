@@ -14,9 +14,9 @@
 mod responses;
 
 use self::responses::Change;
-use super::Refusal;
-use super::answer::Answer;
-use super::context::Call;
+use crate::api::Refusal;
+use crate::api::answer::Answer;
+use crate::api::context::Call;
 use vltava_client::identity;
 use vltava_metadata::{Image, switches};
 use vltava_protocol::error::ErrorCode;
@@ -33,7 +33,7 @@ const CHART_CLIENT: &str = "helm";
 /// Whether the request belongs to the last round of the sync before a switch, and this broker's
 /// metadata does not show that switch's fences yet. Such a broker may also lack the last changes
 /// that were acknowledged, so it must not answer.
-pub(super) fn is_behind_last_round(call: &Call) -> bool {
+pub(in crate::api) fn is_behind_last_round(call: &Call) -> bool {
     let Some(id) = call.client_id.as_deref().and_then(SwitchId::from_last_round_client) else {
         return false;
     };
@@ -49,14 +49,14 @@ pub(super) fn is_behind_last_round(call: &Call) -> bool {
 ///
 /// The controller refuses new topics during the switch too, but not afterwards, when a standby may
 /// get topics on purpose. So a request must not be passed on to it while the switch could end.
-pub(super) fn refusal_of_new_topics(image: &Image) -> Option<ErrorCode> {
+pub(in crate::api) fn refusal_of_new_topics(image: &Image) -> Option<ErrorCode> {
     let (switch, _) = switches::notice_of_departure(image)?;
     let is_under_way = switch.stage == Stage::Leaving;
     Some(if is_under_way { ErrorCode::LeaderNotAvailable } else { ErrorCode::PolicyViolation })
 }
 
 /// Returns the refusal of the request in `reader`, or `None` if it is served.
-pub(super) fn refuse_change(
+pub(in crate::api) fn refuse_change(
     call: &Call,
     software: &str,
     reader: &Reader,

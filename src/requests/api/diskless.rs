@@ -77,7 +77,11 @@ async fn find_obstacle(call: &Call) -> Option<(ErrorCode, String)> {
     // Ask all other brokers at once.
     let others = image.cluster.brokers.keys().copied().filter(|node| *node != context.node_id);
     let questions = others.map(async |node| {
-        match timeout(ANSWER_MAX, context.brokers.serves_diskless(node)).await {
+        let asking = async {
+            let connection = context.brokers.connection(node).await?;
+            identity::serves_diskless(&connection).await.map_err(ErrorCode::from)
+        };
+        match timeout(ANSWER_MAX, asking).await {
             Ok(Ok(true)) => None,
             Ok(Ok(false)) => Some((
                 ErrorCode::InvalidConfig,

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::cleaner_actor::{CleanerSpec, CompactionGuard};
-use super::compaction::Compaction;
-use super::replica::Replica;
+use crate::partition::cleaner_actor::{CleanerSpec, CompactionGuard};
+use crate::partition::compaction::Compaction;
+use crate::partition::replica::Replica;
 use crate::remote_log::Tier;
 use vltava_log::cleaner::{Candidate, erase_deleted, has_deleted};
 use vltava_log::kept::Kind;
@@ -31,7 +31,7 @@ const STORE_WITHIN: Duration = Duration::from_secs(10);
 
 /// Carries out all purge orders once: in the folders of each log directory, and then in the logs.
 /// Failures are only logged, since the orders are repeated.
-pub(super) async fn purge(spec: CleanerSpec) {
+pub(in crate::partition) async fn purge(spec: CleanerSpec) {
     let config = spec.config.load_full();
     for Order { topic, time } in
         config.undo_purge_orders().iter().filter_map(|order| Order::parse(order))
@@ -175,7 +175,7 @@ fn erase_whole_segments(logs: &LogManager, log: &mut Log, now: Millis) -> Result
 
 /// Lists the places in a log directory that have deleted records of a topic, or may have. The disk's
 /// journal may have such records too, but is emptied instead of listed. Waits for the disk.
-pub(super) fn find_traces(
+pub(in crate::partition) fn find_traces(
     logs: &LogManager,
     log_dir: usize,
     topic: &str,
@@ -258,7 +258,11 @@ fn find_traces_in_log(
 /// Returns the reason why the object store may have records of a topic, or `None` if it has none.
 /// `is_known` tells whether the metadata has the topic or its deletion, and so its kind. If not, it
 /// may have been diskless, and shared objects do not name their topics.
-pub(super) async fn in_store(tier: &Tier, topic: &str, is_known: bool) -> Option<String> {
+pub(in crate::partition) async fn in_store(
+    tier: &Tier,
+    topic: &str,
+    is_known: bool,
+) -> Option<String> {
     let search = async {
         if tier.storage.has_topic(topic).await? {
             return Ok(Some(format!("the object store has segments of {topic}")));

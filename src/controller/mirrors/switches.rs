@@ -8,11 +8,11 @@
 //!
 //! Each change of a topic names its switch, and counts only in the stage for which it was meant.
 
-use crate::machine::Machine;
-use crate::mirrors::{
+use super::{
     Decided, entry_record, invalid, link_not_found, mirror_record, parse_entry,
     partition_state_record, policy_violation, raise_epoch,
 };
+use crate::machine::Machine;
 use vltava_metadata::switches::{self, MOVED_KEY, fence_key, switch_key};
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::unreadable::is_unreadable;
@@ -66,7 +66,7 @@ pub(super) fn abandon_switch(peer: &str, switch: Switch) -> VersionedRecord {
 /// Returns the record that stops redirecting clients to the source cluster of `link`.
 ///
 /// Returns `None` if clients are not redirected there, or while a topic is still mirrored from it.
-pub(super) fn end_redirection(image: &Image, link: &str) -> Option<VersionedRecord> {
+pub(crate) fn end_redirection(image: &Image, link: &str) -> Option<VersionedRecord> {
     let switch = switches::moved(image)?;
     if switch.link != link {
         return None;
@@ -97,7 +97,7 @@ pub(super) fn note_fencing(id: TopicId, mirror: Mirror, result: &str) -> Vec<Ver
 }
 
 /// Refuses a new topic while the clients are moving to another cluster, which would not have it.
-pub(super) fn check_new_topic(image: &Image, name: &str) -> Result<(), ApiError> {
+pub(crate) fn check_new_topic(image: &Image, name: &str) -> Result<(), ApiError> {
     let is_leaving = switches::leaving(image).is_some_and(|switch| switch.terms.moves_clients);
     if is_leaving && !is_topic_of_nodes(name) {
         Err(ApiError::new(

@@ -1,6 +1,8 @@
 //! The parts of requests that serve `vltava undo`, which restores deleted topics and records for a
 //! limited time. They need the right to alter the cluster.
 
+pub(crate) mod lost_topics;
+
 use super::context::{Call, Context};
 use super::permissions;
 use vltava_groups::losses::Sender;
@@ -14,6 +16,7 @@ use vltava_protocol::types::{OFFSETS_TOPIC, TRANSACTION_TOPIC};
 use vltava_protocol::undo::{Holdings, Source, undoes};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopicResult, CreateTopicsRequest};
+use vltava_protocol::wire::messages::offset_commit::OffsetCommitRequest;
 use vltava_replicas::partition::undo::holdings;
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
@@ -143,15 +146,24 @@ pub(super) async fn take_out_denied_restores(
     refused
 }
 
-/// Wraps a request that may destroy offsets with its sender, so that the coordinator can keep the
-/// offsets for undo and say who has changed them.
-pub(super) fn with_sender(call: &Call, request: GroupRequest, restores: bool) -> GroupRequest {
-    let who = call.session.principal().to_string();
-    let mut sender = Sender { who, restores, ..Sender::default() };
-    if let GroupRequest::CommitOffsets { request, .. } = &request {
-        sender.is_admin = call.is_by_admin(&request.unknown_tags);
-        sender.restoring = request.unknown_tags.get(tag::UNDO).and_then(|json| decode(json).ok());
-        sender.undoes = undoes(&request.unknown_tags);
+impl Call {
+    /// Adds its sender to a request that may destroy offsets, so that the coordinator can keep the
+    /// offsets for undo and say who has changed them.
+    pub(super) fn signed(&self, request: GroupRequest) -> GroupRequest {
+        let mut sender = Sender { who: self.session.principal().to_string(), ..Sender::default() };
+        if let GroupRequest::CommitOffsets { request, version } = &request {
+            sender.restores = restoration(request, *version).is_some();
+            sender.is_admin = self.is_by_admin(&request.unknown_tags);
+            sender.restoring =
+                request.unknown_tags.get(tag::UNDO).and_then(|json| decode(json).ok());
+            sender.undoes = undoes(&request.unknown_tags);
+        }
+        GroupRequest::From(sender, Box::new(request))
     }
-    GroupRequest::From(sender, Box::new(request))
+}
+
+/// The description of a restoration, with which `vltava undo` marks its commit. It counts only in
+/// the versions with topic names.
+pub(super) fn restoration(request: &OffsetCommitRequest, version: i16) -> Option<&[u8]> {
+    request.unknown_tags.get(tag::UNDO).filter(|_| version < 10)
 }

@@ -17,20 +17,25 @@
 //! A partition's report counts only in the leader epoch that it names, and raises that epoch. So a write that the
 //! leader began before the report cannot reach the log after it. A repeated request has no further effect.
 
+mod link_settings;
+mod links;
+mod producer_ids;
+pub(crate) mod switches;
+
 use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use crate::configs;
 use crate::machine::Machine;
-use crate::mirror_links::{decide_link, store_copy_origins, store_fingerprint};
-use crate::requests::{Decision, resource_response, take_records};
+use crate::requests::{Decision, RequestContext, resource_response, take_records};
 use crate::tenants::{self, TenantUsage};
+use links::{decide_link, store_copy_origins, store_fingerprint};
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_metadata::unreadable::is_unreadable;
-use vltava_metadata::{Image, mirrors, own_settings, records, support, switches, undo};
+use vltava_metadata::{Image, mirrors, own_settings, records, support, undo};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, SWITCH, TOPIC};
 use vltava_protocol::extensions::{CAPTURE_RESOURCE, TABLE_RESOURCE};
@@ -202,7 +207,7 @@ pub(super) fn check_growth(image: &Image, topic: &str) -> Result<(), ApiError> {
             "Topic '{topic}' is mirrored: add partitions at its source."
         )));
     }
-    if switches::is_fenced(image, topic) {
+    if vltava_metadata::switches::is_fenced(image, topic) {
         return Err(policy_violation(format!("Topic '{topic}' is fenced.")));
     }
     Ok(())
@@ -225,7 +230,7 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
     let fences = is_on(entry_of(resource, FENCE)) && before.source_name.is_none();
     let fence_due = fences.then_some(Handover::FenceDue);
     // A switch that is bringing the clients to this cluster needs the mirror to keep running.
-    let switch = switches::arriving(image, &before.link);
+    let switch = vltava_metadata::switches::arriving(image, &before.link);
     match (action, before.phase) {
         ("pause" | "stop", Mirroring) if switch.is_some() => {
             return Err(policy_violation(
@@ -251,7 +256,7 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
             after.handover = fence_due;
             // A failover also ends a switch that is under way, without the other cluster.
             if let Some((peer, switch)) = switch {
-                records.push(crate::switches::abandon_switch(peer, switch));
+                records.push(switches::abandon_switch(peer, switch));
             }
         }
         // The operator asks afterwards for the fence that the stop has left out.
@@ -375,7 +380,7 @@ impl Machine {
     pub(super) fn alter_settings(
         &mut self,
         request: &IncrementalAlterConfigsRequest,
-        requester: configs::Requester<'_>,
+        requester: &RequestContext,
         permits: Permits<'_>,
     ) -> Decision<IncrementalAlterConfigsResponse> {
         if let [resource @ AlterConfigsResource { resource_type: TABLE_RESOURCE, .. }] =
@@ -581,7 +586,7 @@ impl Machine {
         let mut planned = resource.configs.iter().filter(|config| config.name == "partition");
         let mut records = self.planned_settings(resource)?;
         records.push(mirror_record(topic.id, mirror));
-        records.extend(crate::switches::unfence_for_mirror(self.image(), topic.id, resource)?);
+        records.extend(switches::unfence_for_mirror(self.image(), topic.id, resource)?);
 
         for (partition, _) in topic.partitions.iter() {
             let text = planned.next().and_then(|config| config.value.as_deref());
@@ -616,7 +621,7 @@ impl Machine {
             self.image(),
             &self.config,
             &request,
-            configs::Requester::default(),
+            &RequestContext::default(),
         );
         match decision.reply.responses.into_iter().find(|response| response.error_code != 0) {
             Some(response) => {
@@ -753,15 +758,14 @@ impl Machine {
             ("finish", Phase::Sealing, Some(stops)) if stops.iter().all(|stop| stop.is_sealed) => {
                 // If clients were sent to the source, this cluster serves them again after its last
                 // mirror.
-                let mut records =
-                    Vec::from_iter(crate::switches::end_redirection(image, &mirror.link));
+                let mut records = Vec::from_iter(switches::end_redirection(image, &mirror.link));
                 records.push(mirror_record(topic.id, &Mirror { phase: Phase::Stopped, ..mirror }));
                 Ok(records)
             }
             ("fenced" | "unfenced", Phase::Stopped, _)
                 if parse_entry::<i64>(resource, "generation")? == mirror.generation =>
             {
-                Ok(crate::switches::note_fencing(topic.id, mirror, action))
+                Ok(switches::note_fencing(topic.id, mirror, action))
             }
             _ => Err(invalid("The mirror report does not match the topic's current state.")),
         }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use super::append::Append;
-use super::replica::Replica;
 use crate::diskless::{Diskless, IsLanding, PendingBatch};
+use crate::partition::append::Append;
+use crate::partition::replica::Replica;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, TopicIdPartition};
 use vltava_protocol::wire::records::BatchHeader;

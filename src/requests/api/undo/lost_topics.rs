@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::context::Call;
+use crate::api::context::Call;
 use vltava_metadata::changes::Changes;
 use vltava_metadata::{Image, undo};
 use vltava_protocol::error::ErrorCode;
@@ -41,7 +41,7 @@ impl LostTopics {
 
 /// Returns the error for a transaction's batch whose partition does not exist: a final error if the
 /// partition was deleted a moment ago. Clients with Produce version 11 or later need no such help.
-pub(super) fn refusal(call: &Call, topic: &str, partition: PartitionId) -> ErrorCode {
+pub(in crate::api) fn refusal(call: &Call, topic: &str, partition: PartitionId) -> ErrorCode {
     let now = call.context.clock.monotonic();
     let was_just_deleted = call.version < 11
         && call.context.lost_topics.0.lock().get(topic).is_some_and(|(count, since)| {

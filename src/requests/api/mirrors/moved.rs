@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::answer::{Answer, Pending};
-use super::context::Call;
-use super::table::decode;
-use super::{Refusal, frame, injected, permissions};
+use crate::api::answer::{Answer, Pending};
+use crate::api::context::Call;
+use crate::api::table::decode;
+use crate::api::{Refusal, frame, injected, permissions};
 use vltava_client::identity;
 use vltava_client::mirrors::questions;
 use vltava_metadata::switches;
@@ -45,7 +45,7 @@ const SEARCH_PAUSE_MS: Millis = 30_000;
 /// Returns the answer that leads the client to the other cluster, or `None` if the request is
 /// served here. `software` is the name of the client's library, and `reader` has the request's
 /// body.
-pub(super) fn redirect_to_successor(
+pub(in crate::api) fn redirect_to_successor(
     call: &Call,
     software: &str,
     reader: &Reader,
@@ -170,7 +170,7 @@ pub struct Search {
 ///
 /// librdkafka has a separate connection to its coordinator, and keeps that at the old address if the new coordinator
 /// has the same node id. It then asks again after each refusal there, until an error makes it forget the address.
-pub(super) fn is_stuck(call: &Call, key: &str) -> bool {
+pub(in crate::api) fn is_stuck(call: &Call, key: &str) -> bool {
     let uses_librdkafka = call.session.software.get().is_some_and(|(name, _)| is_librdkafka(name));
     if !uses_librdkafka || switches::all(&call.context.image.load()).next().is_none() {
         return false;
@@ -339,7 +339,7 @@ async fn relay_find_coordinator(
     }
 
     if call.version < 4 {
-        response = super::handlers::find_coordinator::for_one(response.coordinators.pop()?);
+        response = crate::api::handlers::find_coordinator::for_one(response.coordinators.pop()?);
     }
     Some(frame::<FindCoordinatorRequest>(call.head(), &response))
 }

@@ -1,5 +1,8 @@
 //! Creates, changes and removes captures, by the rules of [`vltava_metadata::captures`]. Pure.
 
+pub(crate) mod history;
+
+use crate::internal_topics::creatable_topic;
 use crate::mirrors::{entry_record, invalid, policy_violation};
 use crate::names;
 use crate::requests::{Decision, resource_response};
@@ -12,6 +15,7 @@ use vltava_protocol::json::{decode_all, encode};
 use vltava_protocol::mirrors::entry_of;
 use vltava_protocol::mirrors::link::OWNER;
 use vltava_protocol::types::CAPTURES_TOPIC;
+use vltava_protocol::wire::messages::create_topics::CreatableTopic;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
@@ -75,4 +79,24 @@ fn check_new(image: &Image, config: &Config, is_rehearsal: bool) -> Result<(), A
         return Err(invalid("A capture is created through a broker, not through a controller."));
     }
     Ok(())
+}
+
+/// The topic of the captures' positions. A lost position stops its capture. Small segments are
+/// compacted soon, so that a capture that starts has little to read.
+pub(crate) fn positions_topic(config: &Config) -> CreatableTopic {
+    /// So many brokers can share the work of the captures.
+    const PARTITIONS: i32 = 12;
+
+    let settings = vec![
+        ("cleanup.policy", "compact".to_owned()),
+        ("min.insync.replicas", config.transaction_state_log_min_isr().to_string()),
+        ("segment.bytes", "8388608".to_owned()),
+        ("unclean.leader.election.enable", "false".to_owned()),
+    ];
+    creatable_topic(
+        CAPTURES_TOPIC,
+        PARTITIONS,
+        config.transaction_state_log_replication_factor(),
+        settings,
+    )
 }
