@@ -17,7 +17,8 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 
 use crate::comparing::Compared;
-use crate::copying::Failure;
+use crate::copying::Uploaded;
+use crate::failure::Failure;
 use crate::machine::schedule::Schedule;
 use crate::progress::Failing;
 use crate::{Tiering, chance, duration};
@@ -212,7 +213,7 @@ impl Uploader {
                     self.deleted.insert(id);
                 }
             }
-            Err(why) if self.may_warn("missing") => {
+            Err(why) if self.tiering.claim_warning("missing", WARNING_MS) => {
                 tracing::warn!(
                     why,
                     "cannot confirm that a missing topic is deleted; its remote segments are kept for now"
@@ -294,9 +295,7 @@ impl Uploader {
                     self.copying.want(id, now);
                 } else {
                     // Nothing waits for its upload, so an earlier failure no longer matters.
-                    self.tiering
-                        .progress_table
-                        .change(&id, |progress| progress.copy_failure = None);
+                    self.tiering.progress_table.clear_copy_failure(&id);
                 }
                 self.interval_ms()
             }
@@ -327,13 +326,10 @@ impl Uploader {
         ctx.spawn(wrap_future::<_, Self>(copying).map(move |(copied, replica), uploader, ctx| {
             let now = uploader.tiering.monotonic_now();
             let pause_ms = match copied {
-                // Nothing was uploaded. The next comparison schedules an upload if one is due.
-                Ok(false) => None,
-                Ok(true) => {
-                    uploader
-                        .tiering
-                        .progress_table
-                        .change(&id, |progress| progress.copy_failure = None);
+                // The next comparison schedules an upload if one is due.
+                Ok(Uploaded::Nothing) => None,
+                Ok(Uploaded::Segment) => {
+                    uploader.tiering.progress_table.clear_copy_failure(&id);
                     Some(0)
                 }
                 Err(failure) => Some(uploader.copy_failed(&replica, failure, now)),
@@ -356,7 +352,7 @@ impl Uploader {
             Failure::Lasting(why) => (why, Backoff::new(lasting_ms, lasting_ms)),
         };
 
-        if self.may_warn("copy") {
+        if self.tiering.claim_warning("copy", WARNING_MS) {
             tracing::warn!(partition = %replica.name, why, "cannot upload a segment to remote storage");
         }
         let failures = self.tiering.progress_table.change(&replica.id, |progress| {
@@ -390,7 +386,7 @@ impl Uploader {
             }
         };
         ctx.spawn(wrap_future::<_, Self>(expiring).map(move |expired, uploader, ctx| {
-            uploader.finish_expiry(id, is_deleted, expired.err());
+            uploader.finish_expiry(id, is_deleted, expired.err().map(Failure::explain));
             uploader.start_due_work(ctx);
         }));
     }
@@ -400,7 +396,7 @@ impl Uploader {
     fn finish_expiry(&mut self, id: TopicIdPartition, is_deleted: bool, failure: Option<String>) {
         let now = self.tiering.monotonic_now();
         if let Some(why) = &failure
-            && self.may_warn("delete")
+            && self.tiering.claim_warning("delete", WARNING_MS)
         {
             tracing::warn!(topic_id = %id.topic_id, partition = id.partition, why, "cannot delete segments from remote storage");
         }
@@ -414,10 +410,6 @@ impl Uploader {
         });
         let pause_ms = self.deleted.contains(&id).then(|| self.interval_ms());
         self.expiring.end(id, pause_ms, now);
-    }
-
-    fn may_warn(&self, kind: &'static str) -> bool {
-        self.tiering.is_time_to_warn(kind, WARNING_MS)
     }
 
     /// Updates the actor's status line, and the node's problems: uploads that lag, deletions that
@@ -455,13 +447,8 @@ impl Uploader {
             ("following", following),
             ("owner", owner),
         ] {
-            if let Some(text) = &problem
-                && self.may_warn(kind)
-            {
-                tracing::warn!("{text}");
-            }
             // Clients notice nothing of these until the disk is full, which is a problem of its own.
-            self.tiering.tier().set_node_problem(kind, Severity::Attention, problem);
+            self.tiering.set_problem(kind, Severity::Attention, problem);
         }
     }
 }

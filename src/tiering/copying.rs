@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
+use crate::failure::Failure;
 use crate::machine::ids;
 use crate::{Tiering, duration};
 use vltava_log::epochs::{EpochEntry, Epochs};
@@ -17,7 +18,7 @@ use vltava_log::reference;
 use vltava_log::segment::Segment;
 use vltava_log::view::PartitionView;
 use vltava_metrics::RemoteEvent;
-use vltava_objects::archive::{Error as StoreError, SegmentUpload, with_masters};
+use vltava_objects::archive::{SegmentUpload, with_masters};
 use vltava_protocol::bucket::Fill;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, Uuid};
@@ -42,51 +43,33 @@ pub(super) fn still_leads_same_log(replica: &Replica, leader_epoch: LeaderEpoch)
         && (replica.leader_epoch() == leader_epoch || !replica.settings().is_mirrored)
 }
 
-/// The reason why a segment was not uploaded.
-#[derive(Debug)]
-pub(super) enum Failure {
-    /// A transient failure: the next attempt may succeed.
-    Passing(String),
-    /// The store refuses a request until an operator acts.
-    Refused(String),
-    /// The segment, its shared objects or the settings are at fault.
-    Lasting(String),
-}
-
-impl From<StoreError> for Failure {
-    fn from(error: StoreError) -> Self {
-        match error {
-            StoreError::Unavailable(why) => Self::Passing(why),
-            StoreError::Refused(why) | StoreError::Unsupported(why) | StoreError::Exists(why) => {
-                Self::Refused(why)
-            }
-            StoreError::NotFound(why) | StoreError::Damaged(why) => Self::Lasting(why),
-        }
-    }
+/// What an attempt to upload has added to remote storage, unless it has failed.
+pub(super) enum Uploaded {
+    Segment,
+    /// No segment is due, uploads are paused, or this node has lost the right to upload.
+    Nothing,
 }
 
 impl Tiering {
-    /// Uploads the leader's next segment that is due, within the quota. Returns `false` if none was
-    /// uploaded: if none is due, if this node no longer leads, or during the pause for a store that
-    /// is down.
-    pub(super) async fn copy_next(&self, replica: &Arc<Replica>) -> Result<bool, Failure> {
+    /// Uploads the leader's next segment that is due, within the quota.
+    pub(super) async fn copy_next(&self, replica: &Arc<Replica>) -> Result<Uploaded, Failure> {
         let now = self.monotonic_now();
         let waits_for_store =
             self.progress_table.change(&replica.id, |progress| progress.waits_for_store(now));
         // `None` means that this node no longer leads the partition.
         if waits_for_store != Some(false) {
-            return Ok(false);
+            return Ok(Uploaded::Nothing);
         }
         // A restore from the bucket could not tell the segments of a copy from the original's.
         if self.node.ownership.is_contested() {
-            return Ok(false);
+            return Ok(Uploaded::Nothing);
         }
-        let Some(compared) = self.compare(replica).await.map_err(Failure::Passing)? else {
-            return Ok(false);
+        let Some(compared) = self.compare(replica).await? else {
+            return Ok(Uploaded::Nothing);
         };
         let Some((segment, end)) = compared.next else {
-            self.progress_table.change(&replica.id, |progress| progress.copy_failure = None);
-            return Ok(false);
+            self.progress_table.clear_copy_failure(&replica.id);
+            return Ok(Uploaded::Nothing);
         };
 
         // Remote segments stand for the whole partition, so a log that lacks records must not
@@ -105,7 +88,8 @@ impl Tiering {
         count(RemoteEvent::CopyRequest, 1);
         let copied = self.copy(replica, &compared.view, &segment, end).await;
         match &copied {
-            Ok(is_finished) => count(RemoteEvent::CopyBytes, if *is_finished { bytes } else { 0 }),
+            Ok(Uploaded::Segment) => count(RemoteEvent::CopyBytes, bytes),
+            Ok(Uploaded::Nothing) => count(RemoteEvent::CopyBytes, 0),
             Err(_) => count(RemoteEvent::CopyError, 1),
         }
 
@@ -147,9 +131,8 @@ impl Tiering {
         }
     }
 
-    /// Uploads `segment`, which ends at the offset `end`, and records it as finished. Returns
-    /// `false` if this node has lost the right to do so meanwhile; the objects are then deleted
-    /// again.
+    /// Uploads `segment`, which ends at the offset `end`, and records it as finished. If this
+    /// node has lost the right to do so meanwhile, the objects are deleted again.
     ///
     /// The steps: check the segment's batches, upload it, make sure that the log still has these
     /// records, and mark the upload as finished in the remote log metadata.
@@ -159,11 +142,11 @@ impl Tiering {
         view: &PartitionView,
         segment: &Arc<Segment>,
         end: Offset,
-    ) -> Result<bool, Failure> {
+    ) -> Result<Uploaded, Failure> {
         let leader_epoch = replica.leader_epoch();
         let is_in_log = view.segments().iter().any(|listed| Arc::ptr_eq(listed, segment));
         if !is_in_log || !replica.leads() {
-            return Ok(false);
+            return Ok(Uploaded::Nothing);
         }
 
         let epochs = view.epochs();
@@ -198,19 +181,17 @@ impl Tiering {
             if uploaded.is_ok() {
                 drop(self.tier().storage.delete(&[partition_names.key(&remote)]).await);
             }
-            return uploaded.map(|()| false);
+            return uploaded.map(|()| Uploaded::Nothing);
         }
 
-        self.mark(partition_names.partition(), [&remote], RemoteSegmentState::Finished)
-            .await
-            .map_err(Failure::Passing)?;
+        self.mark(partition_names.partition(), [&remote], RemoteSegmentState::Finished).await?;
         if self.is_deleted(replica, &remote) {
             // The remote segment was deleted before all its objects were written, so remove them.
             drop(self.tier().storage.delete(&[partition_names.key(&remote)]).await);
-            return Ok(false);
+            return Ok(Uploaded::Nothing);
         }
         tracing::info!(partition = %replica.name, start, end, id = %remote.id, "uploaded a segment to remote storage");
-        Ok(true)
+        Ok(Uploaded::Segment)
     }
 
     /// Describes a new remote segment with these `offsets` and this `content` for the remote log
@@ -290,7 +271,7 @@ impl Tiering {
         original: UploadContent,
         master: Option<Arc<str>>,
     ) -> Result<(), Failure> {
-        self.announce(names.partition(), copy).await.map_err(Failure::Passing)?;
+        self.announce(names.partition(), copy).await?;
 
         // The deadline doubles with each failure, so that an upload over a slow network succeeds in
         // the end.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::Tiering;
+use crate::failure::Failure;
 use crate::machine::ids::is_of_cluster;
 use vltava_metrics::RemoteEvent;
 use vltava_objects::archive::Error as StoreError;
@@ -50,7 +51,7 @@ impl Tiering {
         &self,
         copies: &RemoteSegments,
         doomed: &[RemoteSegment],
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let partition = copies.partition();
         let mut failure = None;
         for chunk in doomed.chunks(AT_ONCE) {
@@ -88,11 +89,11 @@ impl Tiering {
                 break;
             }
         }
-        failure.map_or(Ok(()), |error| Err(error.to_string()))
+        failure.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Deletes all remote segments of a leader whose topic is not tiered any more.
-    pub(super) async fn purge(&self, replica: &Replica) -> Result<(), String> {
+    pub(super) async fn purge(&self, replica: &Replica) -> Result<(), Failure> {
         let Some(copies) =
             self.tier().segments(&replica.id).filter(|copies| copies.iter().len() > 0)
         else {
@@ -117,7 +118,7 @@ impl Tiering {
     /// has seen the topic's removal, and otherwise only those that are marked for deletion. A topic
     /// may also be missing because the metadata is an old copy, and its records must then not be
     /// lost.
-    pub(super) async fn purge_deleted(&self, id: TopicIdPartition) -> Result<(), String> {
+    pub(super) async fn purge_deleted(&self, id: TopicIdPartition) -> Result<(), Failure> {
         let Some(copies) = self.tier().segments(&id).filter(|copies| copies.iter().len() > 0)
         else {
             return Ok(());
@@ -133,7 +134,7 @@ impl Tiering {
         let storage = &self.tier().storage;
         let topic = copies.partition().0;
         if doomed.len() < copies.iter().len() {
-            if self.is_time_to_warn("unproven", UNPROVEN_WARNING_MS) {
+            if self.claim_warning("unproven", UNPROVEN_WARNING_MS) {
                 tracing::warn!(topic, topic_id = %id.topic_id,
                     "the metadata lacks a topic, and this broker has not seen it deleted: its remote segments are \
                      kept. Restore it with vltava restore --from-tiered, or delete its folder in the store");

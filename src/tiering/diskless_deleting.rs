@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::sleep;
 
 use crate::actor::WARNING_MS;
+use crate::failure::Failure;
 use crate::machine::census::{Assigned, Census, Report, Stamp};
 use crate::machine::ledger::Ledger;
 use crate::reporting::{is_guarded, not_deleted};
@@ -100,12 +101,12 @@ impl Tiering {
                     failures = 0;
                     None
                 }
-                Err(why) => {
+                Err(failure) => {
                     // The early extra sweeps do not count towards the limit of failures.
                     if is_regular {
                         failures = failures.saturating_add(1);
                     }
-                    (failures >= FAILURES_MAX).then(|| not_deleted(&why))
+                    (failures >= FAILURES_MAX).then(|| not_deleted(&failure.explain()))
                 }
             };
             self.set_problem("sweeping", Severity::Attention, problem);
@@ -118,7 +119,7 @@ impl Tiering {
     /// Sets a problem in the node's status, and logs it with a rate limit.
     pub(super) fn set_problem(&self, kind: &'static str, severity: Severity, text: Option<String>) {
         if let Some(text) = text.as_ref()
-            && self.is_time_to_warn(kind, WARNING_MS)
+            && self.claim_warning(kind, WARNING_MS)
         {
             tracing::warn!("{text}");
         }
@@ -130,7 +131,7 @@ impl Tiering {
     /// the reports that were last read, and are updated.
     ///
     /// The error says why nothing more can be deleted.
-    async fn sweep_shared(&self, before: &Sweep, stamps: &mut Stamps) -> Result<Sweep, String> {
+    async fn sweep_shared(&self, before: &Sweep, stamps: &mut Stamps) -> Result<Sweep, Failure> {
         let diskless = &self.tier().diskless;
         // Note which uploads have settled before the logs are read. The logs then have every
         // reference that these objects will ever get.
@@ -139,7 +140,7 @@ impl Tiering {
         let folders = match self.shared_folders().await {
             // Without diskless topics a failed listing is ignored: tiered storage alone needs no permission to list.
             Err(_) if diskless_replicas(&self.node.image.load()).is_empty() => Ok(Vec::new()),
-            listed => listed.map_err(text),
+            listed => listed,
         };
 
         // Without diskless replicas or objects there is nothing to do, but to clear an earlier
@@ -161,7 +162,7 @@ impl Tiering {
         self.confirm_deleted(Vec::new()).await?;
         let image = self.node.image.load_full();
         let diskless_replicas = diskless_replicas(&image);
-        let mut reports = self.reports(&image, &diskless_replicas).await.map_err(text)?;
+        let mut reports = self.reports(&image, &diskless_replicas).await?;
         // `needs` are the objects that running brokers are known to refer to. A report counts here
         // only if it has changed since it was last read, which proves that its writer is alive.
         let mut needs = needs_of_living(&reports, stamps);
@@ -185,7 +186,7 @@ impl Tiering {
         for folder in &folders {
             let (_, first_object) = folder;
             if self.sweeps_objects_of(first_object.node, &image, &diskless_replicas) {
-                self.find_unneeded(folder, &ledger, unsettled, &mut sweep).await.map_err(text)?;
+                self.find_unneeded(folder, &ledger, unsettled, &mut sweep).await?;
             }
         }
 
@@ -214,14 +215,18 @@ impl Tiering {
 
     /// Deletes the objects that both `sweep` and the one `before` it have found unneeded, and takes
     /// them out of `sweep`.
-    async fn delete_twice_unneeded(&self, sweep: &mut Sweep, before: &Sweep) -> Result<(), String> {
+    async fn delete_twice_unneeded(
+        &self,
+        sweep: &mut Sweep,
+        before: &Sweep,
+    ) -> Result<(), Failure> {
         let diskless = &self.tier().diskless;
         let paths: Vec<_> = sweep
             .unneeded
             .intersection(&before.unneeded)
             .map(|object| diskless.object_path(*object))
             .collect();
-        diskless.count_deleted(self.tier().storage.delete_shared(&paths).await.map_err(text)?);
+        diskless.count_deleted(self.tier().storage.delete_shared(&paths).await?);
         sweep.unneeded.retain(|object| !before.unneeded.contains(object));
         Ok(())
     }
@@ -306,12 +311,12 @@ impl Tiering {
     }
 
     /// Removes broker runs (process incarnations) without objects from the ledger, if it is long.
-    async fn shorten_ledger(&self, ledger: &Ledger, own_run: Uuid) -> Result<(), String> {
+    async fn shorten_ledger(&self, ledger: &Ledger, own_run: Uuid) -> Result<(), Failure> {
         if ledger.writers().len() <= RUNS_MAX {
             return Ok(());
         }
         for node in ledger.writers().collect::<BTreeSet<_>>() {
-            let folders = self.folders_of(node).await.map_err(text)?;
+            let folders = self.folders_of(node).await?;
             let kept: Vec<_> =
                 folders.iter().map(|(_, first)| first.run).chain([own_run]).collect();
             self.change_ledger(move |ledger| ledger.forget_runs(node, &kept)).await?;
@@ -386,10 +391,6 @@ fn needs_of_living(reports: &BTreeMap<NodeId, Report>, stamps: &mut Stamps) -> O
         }
     }
     needs
-}
-
-fn text(error: archive::Error) -> String {
-    error.to_string()
 }
 
 /// All replicas of diskless topics.

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use crate::copying::{Failure, deadline_ms, still_leads_same_log};
+use crate::copying::{deadline_ms, still_leads_same_log};
+use crate::failure::Failure;
 use crate::machine::ids;
 use crate::progress::Failing;
 use crate::{Tiering, duration};
@@ -59,7 +60,7 @@ impl Tiering {
             return;
         }
 
-        let failure = self.encrypt_round(replica, &master).await.err();
+        let failure = self.encrypt_round(replica, &master).await.err().map(Failure::explain);
         let now = self.monotonic_now();
         self.progress_table.change(&replica.id, |progress| {
             if failure.is_some() {
@@ -71,7 +72,7 @@ impl Tiering {
     }
 
     /// Deletes the originals that have got twins in earlier rounds, and encrypts further segments.
-    async fn encrypt_round(&self, replica: &Replica, master: &Arc<str>) -> Result<(), String> {
+    async fn encrypt_round(&self, replica: &Replica, master: &Arc<str>) -> Result<(), Failure> {
         let Some(copies) = self.tier().segments(&replica.id) else { return Ok(()) };
         let finished = copies.iter().filter(|copy| copy.state == RemoteSegmentState::Finished);
         let (encrypted, older): (Vec<_>, Vec<_>) = finished.partition(|copy| has_master(copy));
@@ -79,10 +80,10 @@ impl Tiering {
             return Ok(());
         }
         if !self.tier().storage.is_encrypted() {
-            return Err(BUCKET_IS_PLAIN.to_owned());
+            return Err(Failure::Lasting(BUCKET_IS_PLAIN.to_owned()));
         }
         if !self.tier().storage.has_master(master) {
-            return Err(format!("the master key {master} is missing"));
+            return Err(Failure::Lasting(format!("the master key {master} is missing")));
         }
 
         let twins = BTreeSet::from_iter(encrypted.into_iter().map(content_of));
@@ -111,10 +112,10 @@ impl Tiering {
                     self.progress_table
                         .change(&replica.id, |progress| progress.unreadable.insert(copy.id, why));
                 }
-                Err(Failure::Passing(why) | Failure::Refused(why)) => return Err(why),
+                Err(failure) => return Err(failure),
             }
         }
-        unreadable.into_values().next().map_or(Ok(()), Err)
+        unreadable.into_values().next().map_or(Ok(()), |why| Err(Failure::Lasting(why)))
     }
 
     /// Makes `copy` need the master key, or gives it a twin that does.
@@ -146,8 +147,7 @@ impl Tiering {
 
         let metadata = with_masters(encrypted.custom_metadata(), &[master.to_string()]);
         encrypted.set_custom_metadata(metadata.as_deref());
-        let marking = self.mark(copies.partition(), [&encrypted], RemoteSegmentState::Finished);
-        marking.await.map_err(Failure::Passing)?;
+        self.mark(copies.partition(), [&encrypted], RemoteSegmentState::Finished).await?;
         if encrypted.id != copy.id && self.is_deleted(replica, &encrypted) {
             // The twin was deleted before all its objects were written, so remove them.
             drop(storage.delete(&[copies.key(&encrypted)]).await);
@@ -186,11 +186,13 @@ impl Tiering {
         };
 
         self.wait_for_quota(size).await;
-        self.announce(copies.partition(), twin).await.map_err(Failure::Passing)?;
+        self.announce(copies.partition(), twin).await?;
         let copying = async {
             let feed = Some(feed(storage, &source));
             let copied = storage.copy_fed(upload, feed, Some(master.clone())).await?;
             twin.set_custom_metadata(copied.custom_metadata.as_deref());
+            // A fault of the first download or of the cache must not be compared with itself.
+            storage.forget(&source, 0..u64::MAX);
             are_equal(storage, &source, &copies.key(twin), size).await
         };
         // The bytes travel four times, and the longest deadline of an upload allows for that.
@@ -242,9 +244,6 @@ async fn are_equal(
     twin: &SegmentKey,
     size: u64,
 ) -> Result<bool, StoreError> {
-    // A fault of the first download, or of the cache, would otherwise be compared with itself.
-    storage.forget(original, 0..u64::MAX);
-
     for kind in IndexKind::ALL {
         if index(storage, original, kind).await? != index(storage, twin, kind).await? {
             return Ok(false);

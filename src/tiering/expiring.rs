@@ -3,11 +3,12 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::failure::Failure;
 use crate::machine::expiry::{self, Leader};
 use crate::{Tiering, chance};
 use vltava_log::view::PartitionView;
 use vltava_objects::archive::Error as StoreError;
-use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
+use vltava_protocol::types::{Millis, Offset};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 
@@ -20,7 +21,7 @@ impl Tiering {
     /// Applies remote retention once to a partition that this node leads: moves the log start, and
     /// deletes the remote segments before it. Then sweeps up orphaned objects, and brings the
     /// remote segments of an encrypted topic under its present master key.
-    pub(super) async fn expire(&self, replica: &Replica) -> Result<(), String> {
+    pub(super) async fn expire(&self, replica: &Replica) -> Result<(), Failure> {
         let Some((view, copies)) = replica.open_view().zip(self.tier().segments(&replica.id))
         else {
             return Ok(());
@@ -45,9 +46,13 @@ impl Tiering {
         let mut deleted = Ok(());
         if has_work && replica.still_leads().await {
             // The log start moves first, so that no reader is sent to a deleted segment.
-            if !move_log_start(replica, plan.log_start, leader.epoch).await? {
-                return Ok(());
-            }
+            let log_start = plan.log_start;
+            let moving = replica.with_log(move |log| {
+                let leads_in_same_epoch = log.view().leadership() == (true, leader.epoch);
+                leads_in_same_epoch.then(|| log.delete_records(log_start))
+            });
+            let Ok(Some(moved)) = moving.await else { return Ok(()) };
+            moved.map_err(|error| error.to_string())?;
             deleted = self.delete(&copies, &plan.doomed).await;
         }
 
@@ -57,12 +62,12 @@ impl Tiering {
         deleted.and(self.note_log_start(replica).await)?;
         self.sweep(replica, leader.copied).await;
         self.encrypt_older(replica).await;
-        self.rekey(replica).await
+        Ok(self.rekey(replica).await?)
     }
 
     /// Notes the log start in the store, if a remote segment has records before it. A restore from
     /// the bucket would otherwise bring them back.
-    async fn note_log_start(&self, replica: &Replica) -> Result<(), String> {
+    async fn note_log_start(&self, replica: &Replica) -> Result<(), Failure> {
         let Some((view, copies)) = replica.open_view().zip(self.tier().segments(&replica.id))
         else {
             return Ok(());
@@ -85,8 +90,7 @@ impl Tiering {
             return Ok(());
         }
         for (_, key) in &keys {
-            let noted = self.tier().storage.note_log_start(key, log_start).await;
-            noted.map_err(|error| error.to_string())?;
+            self.tier().storage.note_log_start(key, log_start).await?;
         }
         self.progress_table.change(&replica.id, |progress| progress.noted = note);
         Ok(())
@@ -252,22 +256,4 @@ impl Tiering {
 /// `bytes` in percent of `limit`; 0 without a limit.
 fn percent(bytes: u64, limit: i64) -> u64 {
     (bytes * 100).checked_div(u64::try_from(limit).unwrap_or(0)).unwrap_or(0)
-}
-
-/// Deletes the records before `start` from a leader's log. Returns `false`, and deletes nothing, if
-/// the log is not available or its replica no longer leads in `epoch`.
-async fn move_log_start(
-    replica: &Replica,
-    start: Offset,
-    epoch: LeaderEpoch,
-) -> Result<bool, String> {
-    let moving = replica.with_log(move |log| {
-        let (leads, current_epoch) = log.view().leadership();
-        if !leads || current_epoch != epoch {
-            return Ok(false);
-        }
-        log.delete_records(start).map(|_| true)
-    });
-    let Ok(moved) = moving.await else { return Ok(false) };
-    moved.map_err(|error| error.to_string())
 }

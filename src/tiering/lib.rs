@@ -14,7 +14,7 @@
 //!    and `rekeying` on leaders, `deleting` for topics that are gone or not tiered any more. It also runs
 //!    `diskless_deleting`, which deletes the shared objects of diskless topics by the reports of `reporting`, with the
 //!    needs of `strays`, and keeps the files of `notes`.
-//! 4. `progress` has each leader's progress, for metrics and warnings.
+//! 4. `progress` has each leader's progress, for metrics and warnings. `failure` says whether a retry can help.
 //!
 //! # The lifecycle of a segment
 //!
@@ -50,6 +50,7 @@ mod deleting;
 mod diskless_deleting;
 mod encrypting;
 mod expiring;
+mod failure;
 mod machine;
 mod notes;
 mod progress;
@@ -152,8 +153,8 @@ impl Tiering {
         &self.node.tier
     }
 
-    /// Whether a kind of warning is logged now: at most once in `every_ms`.
-    fn is_time_to_warn(&self, kind: &'static str, every_ms: Millis) -> bool {
+    /// Takes the turn to log a kind of warning, which comes once in `every_ms`. False if it is taken.
+    fn claim_warning(&self, kind: &'static str, every_ms: Millis) -> bool {
         let mut warned_at = self.warned_at.lock();
         let now = self.monotonic_now();
         let is_time = warned_at.get(kind).is_none_or(|last| now - last >= every_ms);

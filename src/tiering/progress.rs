@@ -154,6 +154,11 @@ impl ProgressTable {
         self.0.lock().get_mut(id).map(|(_, progress)| change(progress))
     }
 
+    /// Ends a partition's series of failed uploads.
+    pub(super) fn clear_copy_failure(&self, id: &TopicIdPartition) {
+        self.change(id, |progress| progress.copy_failure = None);
+    }
+
     /// The messages about uploads and deletions that have made no progress for `limit_ms`, if there are any.
     pub(super) fn problems(&self, limit_ms: Millis, now: Millis) -> [Option<String>; 2] {
         let partitions = self.0.lock();

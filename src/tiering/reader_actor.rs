@@ -33,8 +33,6 @@ const TICK: Duration = Duration::from_millis(250);
 const QUICK_MS: Millis = 100;
 /// How long a partition may be unread before that is a problem.
 const STALLED_MS: Millis = 30_000;
-/// How often that problem is logged.
-const WARNING_MS: Millis = 60_000;
 /// How long a catalog that no replica needs is kept: it is still used to clean up after a deleted topic.
 const UNWANTED_MS: Millis = 10 * 60_000;
 /// The backoff between attempts to create `__remote_log_metadata`.
@@ -71,8 +69,6 @@ pub struct MetadataReader {
     usable_at: Millis,
     /// The last error, as the end of the sentence that the topic cannot be read.
     error: String,
-    /// When that problem was last logged.
-    logged_at: Option<Millis>,
     watch: DeathWatch,
 }
 
@@ -89,7 +85,6 @@ impl MetadataReader {
             busy: BTreeSet::new(),
             create_at: 0,
             error: String::new(),
-            logged_at: None,
             watch,
         }
     }
@@ -384,13 +379,7 @@ impl MetadataReader {
             let error = &self.error;
             format!("tiered storage is stalled, because {REMOTE_LOG_TOPIC} cannot be read: {error}")
         });
-        if let Some(text) = &problem
-            && self.logged_at.is_none_or(|logged_at| now - logged_at >= WARNING_MS)
-        {
-            self.logged_at = Some(now);
-            tracing::warn!("{text}");
-        }
-        tier.set_node_problem("metadata", Severity::Failing, problem);
+        self.tiering.set_problem("metadata", Severity::Failing, problem);
     }
 }
 

@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Tiering;
+use crate::failure::Failure;
 use crate::machine::census::{Assigned, Report};
 use vltava_log::reference::{ObjectId, ObjectSet};
 use vltava_metadata::Image;
@@ -49,9 +50,9 @@ impl Tiering {
         &self,
         report: &mut Report,
         unsettled: ObjectId,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let ObjectId { node, run: own_run, .. } = unsettled;
-        let stored_report = self.report_of(node).await.map_err(|error| error.to_string())?;
+        let stored_report = self.report_of(node).await?;
         // `is_guarded` is false only with a deliberate bug, which the simulator must find.
         let stored_stamp = match stored_report {
             Some(stored) if is_guarded() => Some(stored.stamp),
@@ -93,8 +94,7 @@ impl Tiering {
             self.node.ownership.confirm().await?;
         }
         let path = self.report_path(node);
-        let written = self.tier().storage.put_shared(&path, report.encode().into()).await;
-        written.map_err(|error| error.to_string())
+        Ok(self.tier().storage.put_shared(&path, report.encode().into()).await?)
     }
 
     /// Syncs the diskless logs, so that no snapshot of a disk has a ledger that is ahead of them. False if one fails.
