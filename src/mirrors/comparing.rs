@@ -205,9 +205,9 @@ async fn check_agreement(
     let Pending { job, end, last, .. } = log;
     let mut shared_end = shared_by_epochs(job, *end, answer).await?;
     // A source leader whose epoch is below that of the mirrored records is assumed, for a while, to
-    // be a former leader that has not noticed it yet. This call also measures how long that has
-    // lasted, so it must come before the early returns.
-    let is_stale_leader = is_former_leader(context, job, end.epoch);
+    // be a former leader that has not noticed it yet. Each answer is noted, whatever its result.
+    let older_for_ms = note_leader_epoch(context, job, end.epoch);
+    let is_stale_leader = older_for_ms.is_some_and(|ms| ms < FORMER_LEADER_MS);
 
     // If the epochs agree, an identical last batch is proof enough.
     if shared_end >= end.offset {
@@ -288,14 +288,14 @@ async fn shared_by_epochs(
         .await
 }
 
-/// Whether the source's leader has an epoch below `epoch`, and is still assumed to be a stale leader.
-fn is_former_leader(context: &Context, job: &Job, epoch: LeaderEpoch) -> bool {
+/// Notes whether the source's leader has an epoch below `epoch`, and if so returns for how long.
+fn note_leader_epoch(context: &Context, job: &Job, epoch: LeaderEpoch) -> Option<Millis> {
     let now = context.clock.monotonic();
     let mut progress = job.led.progress.lock();
     let earlier = progress.older_leader.take().filter(|seen| now - seen.end <= BREAK_MS);
     let since = earlier.map_or(now, |seen| seen.start);
     progress.older_leader = (job.source_epoch < epoch).then_some(since..now);
-    job.source_epoch < epoch && now - since < FORMER_LEADER_MS
+    (job.source_epoch < epoch).then_some(now - since)
 }
 
 /// Searches for a batch before `end` in which the local log and the source's differ. If there is

@@ -26,7 +26,7 @@ use crate::leading::{self, Halt, LedPartition};
 use crate::masked;
 use crate::starts::{Policies, Start};
 use crate::stopping;
-use crate::tombstones::Guard;
+use crate::tombstones::{Guard, must_report};
 use vltava_client::{ClientError, Connection};
 use vltava_log::Log;
 use vltava_metadata::switches;
@@ -63,7 +63,7 @@ const RECORDS_PAUSE: Duration = Duration::from_secs(2);
 /// The least time from a fetch without progress to the next one. A source may answer without waiting.
 const IDLE_FETCH_MIN: Duration = Duration::from_millis(20);
 /// The backoff after a refused login, so that retries do not lock the user out.
-const LOGIN_PAUSE: Duration = Duration::from_secs(5);
+pub(super) const LOGIN_PAUSE: Duration = Duration::from_secs(5);
 /// How long a partition must have received no records before it reports that it is ready for a graceful stop.
 const QUIET: Duration = Duration::from_millis(400);
 /// The minimum interval between sweeps over all partitions, per partition. So idle partitions take a bounded share of a
@@ -656,8 +656,8 @@ impl Fetcher {
             }
 
             let is_draining = led.mirror.phase == Phase::Draining;
-            let is_report_due = slot.tombstone_guard.note_source_end(led, source_end, asked_at);
-            if is_report_due {
+            slot.tombstone_guard.note_source_end(led, source_end, asked_at);
+            if led.replica.open_view().is_some() && must_report(led) {
                 // Have the controller store when the partition was last caught up, so that a later
                 // leader can tell whether it may have missed tombstones.
                 halts.push((*id, led.report_progress()));

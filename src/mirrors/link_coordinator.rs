@@ -15,8 +15,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::dispatching::refresh_interval;
+use crate::fetching::LOGIN_PAUSE;
 use crate::leading;
-use crate::link_sync::{LinkSync, Mirrored};
+use crate::link_sync::{Clearance, LinkSync, Mirrored};
 use crate::source::{self, Missing};
 use crate::switching::failover::{fence_source, watch_old_source};
 use vltava_client::offsets::{self, LATEST};
@@ -45,6 +46,23 @@ const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
 
 /// The end offsets of partitions at the source.
 type Ends = Result<BTreeMap<TopicPartition, Result<Offset, ClientError>>, ClientError>;
+
+/// Why a comparison of topics with the source's is incomplete.
+enum Setback {
+    /// The next comparison may succeed.
+    Passing(String),
+    /// The source refuses the login or the TLS handshake. Quick retries could lock the user out.
+    Refused(String),
+}
+
+impl From<ClientError> for Setback {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Login(_) | ClientError::Tls(_) => Self::Refused(error.to_string()),
+            _ => Self::Passing(error.to_string()),
+        }
+    }
+}
 
 /// A topic of the link that is not stopped.
 struct Topic {
@@ -141,7 +159,7 @@ async fn finish_stops(context: &Context, link: &Link, link_sync: &LinkSync<'_>) 
         // that stop gracefully have already had theirs.
         let failing_over: Vec<_> =
             sealed.iter().filter(|topic| !topic.mirror.is_in_order).map(Topic::mirrored).collect();
-        if !link_sync.before_fail_over(&failing_over).await {
+        if link_sync.before_fail_over(&failing_over).await == Clearance::Wait {
             sealed.retain(|topic| topic.mirror.is_in_order);
         }
 
@@ -175,13 +193,17 @@ async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>)
 
         if let Some(cluster) = source.as_mut()
             && !due_topics.is_empty()
-            && let Err(why) = check_topics(context, cluster, link_sync, &due_topics).await
+            && let Err(setback) = check_topics(context, cluster, link_sync, &due_topics).await
         {
+            let (why, pause) = match setback {
+                Setback::Passing(why) => (why, PAUSE_MAX),
+                Setback::Refused(why) => (why, LOGIN_PAUSE),
+            };
             let why = plain_reason(&why);
             tracing::info!(link = %link.name, %why, "a request to a mirror's source failed");
             // Connect anew next time.
             source = None;
-            sleep(PAUSE_MAX).await;
+            sleep(pause).await;
         }
 
         // Wait for new metadata or for the timeout: either starts the next check.
@@ -200,13 +222,10 @@ async fn check_topics(
     source: &mut Cluster,
     link_sync: &LinkSync<'_>,
     topics: &[Topic],
-) -> Result<(), String> {
+) -> Result<(), Setback> {
     let names: Vec<_> = topics.iter().map(|topic| topic.source_name().to_owned()).collect();
     let may_create_topics = false;
-    let metadata = source
-        .metadata(Some(&names), may_create_topics)
-        .await
-        .map_err(|error| error.to_string())?;
+    let metadata = source.metadata(Some(&names), may_create_topics).await?;
 
     let mut reports = Vec::new();
     let mut caught_up = Vec::new();
@@ -225,18 +244,18 @@ async fn check_topics(
     // The last sync runs before the abort markers are written, while the stop can still be
     // cancelled or turned into a failover.
     let mirrored: Vec<_> = caught_up.iter().map(|topic| topic.mirrored()).collect();
-    if !caught_up.is_empty() && !link_sync.before_seal(&mirrored).await {
-        return Err(
+    if !caught_up.is_empty() && link_sync.before_seal(&mirrored).await == Clearance::Wait {
+        return Err(Setback::Passing(
             "The graceful stop waits, because the last sync of offsets and settings has failed. \
              The link's sync status has the reason."
                 .to_owned(),
-        );
+        ));
     }
 
     // Reads the source's end offsets again: they may have moved during the sync.
     let ends = source_ends(source, caught_up.iter().copied()).await;
     if !caught_up.is_empty() {
-        Box::pin(confirm_leaders(source, &metadata, &caught_up)).await?;
+        Box::pin(confirm_leaders(source, &metadata, &caught_up)).await.map_err(Setback::Passing)?;
     }
     for topic in caught_up {
         match next_step(&metadata, &ends, topic) {
@@ -245,7 +264,7 @@ async fn check_topics(
         }
     }
     leading::send_reports(context, reports).await;
-    outcome
+    outcome.map_err(Setback::Passing)
 }
 
 /// Fails unless every broker of the source agrees with `metadata` on the leaders of `topics`. A leader that
@@ -377,6 +396,12 @@ mod tests {
     use vltava_protocol::wire::messages::metadata::{
         MetadataResponsePartition, MetadataResponseTopic,
     };
+
+    #[test]
+    fn a_refused_login_is_no_passing_setback() {
+        assert!(matches!(ClientError::Login("no".into()).into(), Setback::Refused(_)));
+        assert!(matches!(ClientError::Timeout("late".into()).into(), Setback::Passing(_)));
+    }
 
     #[test]
     fn a_broker_that_knows_another_leader_confirms_no_stop() {

@@ -228,7 +228,9 @@ impl Start {
             || (is_deletion && Policies::default().follows(context, connection, led).await?);
         let halt = if restarts_at_source_start {
             led.move_end(context, start).await
-        } else if is_compacted || !skip(context, connection, job, end, start..latest).await? {
+        } else if is_compacted
+            || skip(context, connection, job, end, start..latest).await? == Gap::Impassable
+        {
             let why = format!("{why} They may have had tombstones, or the end of a transaction.");
             return Ok(led.require_truncation(
                 Point::NOTHING,
@@ -358,16 +360,23 @@ pub(super) async fn plan_start_offsets(
     Ok(())
 }
 
+/// The result of trying to continue after offsets that the source has deleted.
+#[derive(PartialEq, Eq)]
+enum Gap {
+    Skipped,
+    /// Nothing has changed: the transactions that have ended in the gap are not known, or the gap
+    /// has no room for their markers.
+    Impassable,
+}
+
 /// Lets a log that ends at `end` keep its records, and continue after a gap with the source's `offsets`.
-/// Returns false, and changes nothing, if the transactions that have ended in the gap are not known, or
-/// the gap has no room for their markers.
 async fn skip(
     context: &Context,
     connection: &Connection,
     job: &Job,
     end: Offset,
     offsets: Range<Offset>,
-) -> Result<bool, Halt> {
+) -> Result<Gap, Halt> {
     let now = context.clock.now();
     // The first batch after the gap may begin before the source's log start offset.
     let batch = if offsets.is_empty() {
@@ -385,7 +394,7 @@ async fn skip(
     let mut continued = BTreeSet::new();
     if has_transactions {
         let Some(open) = asking::open_since_before(connection, job, end).await? else {
-            return Ok(false);
+            return Ok(Gap::Impassable);
         };
         continued = open;
     }
@@ -393,7 +402,7 @@ async fn skip(
     let aborting = job.led.with_log_for_append(move |led, log| {
         abort_ended_transactions(led, log, end..gap_end, &continued, now)
     });
-    let Some(end) = aborting.await? else { return Ok(false) };
+    let Some(end) = aborting.await? else { return Ok(Gap::Impassable) };
 
     if let Some(batch) = batch {
         job.led
@@ -402,7 +411,7 @@ async fn skip(
     } else if end < offsets.start {
         job.led.with_log_blocking(move |_, log| Ok(log.skip_to(offsets.start, now)?)).await?;
     }
-    Ok(true)
+    Ok(Gap::Skipped)
 }
 
 /// Aborts the log's open transactions, except those of the `continued` producers, with markers at the

@@ -78,36 +78,21 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    /// Begins a first copy if the log is empty, and returns whether it is. An empty log has no key
-    /// whose tombstone it could miss, so it counts as caught up `now`.
-    async fn begin_if_empty(&mut self, led: &LedPartition, now: Millis) -> Result<bool, Halt> {
-        // This opens the log, which the broker closes while it is new and has no records.
-        let view = led.replica.view().await?;
-        if view.log_start_offset() < view.log_end_offset() {
-            return Ok(false);
-        }
-
+    /// Begins the first copy into an empty log. Such a log has no key whose tombstone it could
+    /// miss, so it counts as caught up `now`.
+    fn begin_first_copy(&mut self, led: &LedPartition, now: Millis) {
         self.is_first_copy = true;
         let caught_up = &mut led.progress.lock().caught_up;
         caught_up.at = Some(now);
         caught_up.goal = None;
-        Ok(true)
     }
 
-    /// Records the source's end offset from a fetch sent at `asked_at`. True if the partition must report its
-    /// [`CaughtUp`].
-    pub(super) fn note_source_end(
-        &mut self,
-        led: &LedPartition,
-        source_end: Offset,
-        asked_at: Millis,
-    ) -> bool {
-        let Some(view) = led.replica.open_view() else { return false };
-        let caught_up = &mut led.progress.lock().caught_up;
-        if caught_up.note(source_end, asked_at, view.high_watermark()) {
+    /// Records the source's end offset from a fetch sent at `asked_at`.
+    pub(super) fn note_source_end(&mut self, led: &LedPartition, end: Offset, asked_at: Millis) {
+        let Some(view) = led.replica.open_view() else { return };
+        if led.progress.lock().caught_up.note(end, asked_at, view.high_watermark()) {
             self.is_first_copy = false;
         }
-        must_report(led, caught_up)
     }
 
     /// Checks that the `records` that were fetched at the offset `end` may be appended.
@@ -124,11 +109,11 @@ impl Guard {
         records: &[u8],
     ) -> Result<(), Halt> {
         let now = context.clock.now();
-        if self.begin_if_empty(led, now).await? {
+        if is_empty(led).await? {
+            self.begin_first_copy(led, now);
             // Have the controller store that time before the first record arrives. A report halts
             // the partition, so a later one would interrupt the initial mirroring.
-            let is_due = must_report(led, &led.progress.lock().caught_up);
-            return if is_due { Err(led.report_progress()) } else { Ok(()) };
+            return if must_report(led) { Err(led.report_progress()) } else { Ok(()) };
         }
 
         let has_gaps = end_of_gaps(records, end).is_some();
@@ -171,10 +156,17 @@ impl Guard {
     }
 }
 
-fn must_report(led: &LedPartition, caught_up: &CaughtUp) -> bool {
-    let settings = led.replica.settings();
-    settings.log.compact
-        && caught_up.is_report_due(led.stored.caught_up_at, settings.log.delete_retention_ms)
+async fn is_empty(led: &LedPartition) -> Result<bool, Halt> {
+    // Not `open_view`: the broker keeps a log closed while it is new and has no records.
+    let view = led.replica.view().await?;
+    Ok(view.log_start_offset() >= view.log_end_offset())
+}
+
+/// Whether the partition must report its [`CaughtUp`] to the controller.
+pub(super) fn must_report(led: &LedPartition) -> bool {
+    let log = &led.replica.settings().log;
+    let caught_up = &led.progress.lock().caught_up;
+    log.compact && caught_up.is_report_due(led.stored.caught_up_at, log.delete_retention_ms)
 }
 
 #[cfg(test)]
@@ -197,7 +189,9 @@ mod tests {
                 progress: Default::default(),
             };
             let mut guard = Guard::default();
-            assert!(guard.begin_if_empty(&led, 7).await.unwrap() && guard.is_first_copy);
+            assert!(is_empty(&led).await.unwrap());
+            guard.begin_first_copy(&led, 7);
+            assert!(guard.is_first_copy);
             assert_eq!(led.progress.lock().caught_up.at, Some(7));
         });
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::{BATCH, Ended, Mirrored};
+use super::{BATCH, Clearance, Ended, Mirrored};
 use vltava_client::admin::settings::alter_request;
 use vltava_metadata::mirrors;
 use vltava_protocol::extensions::mirror_resource::REPORT;
@@ -67,10 +67,15 @@ async fn reach_offset_of(
 pub(super) struct Fence {
     valid_until: BTreeMap<TopicId, Instant>,
     /// Whether the last confirmation request was refused, or got no response.
-    pub(super) has_failed: bool,
+    has_failed: bool,
 }
 
 impl Fence {
+    /// A stop must wait while a confirmation is missing: offsets may have been left unwritten.
+    pub(super) const fn clearance(&self) -> Clearance {
+        if self.has_failed { Clearance::Wait } else { Clearance::Proceed }
+    }
+
     /// Fails unless the controller has all `topics` in the same mirror states as at the start of
     /// the sync round. A topic that was confirmed within the last [`LEASE`] is not asked about
     /// again.

@@ -96,6 +96,13 @@ enum RoundReason {
     FailOver,
 }
 
+/// What the sync means for a graceful stop or a failover of its topics.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Clearance {
+    Proceed,
+    Wait,
+}
+
 /// One sync round: its two clusters, and the counts for the kind of data that it is syncing now.
 struct Round<'a> {
     context: &'a Arc<Context>,
@@ -226,7 +233,6 @@ impl<'a> LinkSync<'a> {
             }
         }
 
-        let refused = parking_lot::Mutex::default();
         Self {
             context,
             link,
@@ -234,7 +240,7 @@ impl<'a> LinkSync<'a> {
             source_offsets: Arc::default(),
             waiting: Arc::default(),
             schemas: Mutex::default(),
-            refused,
+            refused: parking_lot::Mutex::default(),
         }
     }
 
@@ -394,30 +400,31 @@ impl<'a> LinkSync<'a> {
         }
     }
 
-    /// The last sync round for topics that have all source records. Returns whether they may stop gracefully.
-    pub(super) async fn before_seal(&self, topics: &[Mirrored]) -> bool {
+    /// The last sync round for topics that have all source records, before they stop gracefully.
+    pub(super) async fn before_seal(&self, topics: &[Mirrored]) -> Clearance {
         let image = self.context.image();
         let awaits_rewind = topics.iter().any(|(topic, _)| groups::awaits_rewind(&image, topic));
         if awaits_rewind && !is_on(self.link, Part::Groups) {
-            return false;
+            return Clearance::Wait;
         }
         self.round(RoundReason::GracefulStop, topics).await
     }
 
     /// Runs the last sync round for topics that fail over. It ends soon, even without a source.
     ///
-    /// Returns whether the failover may be finished. It may not if the controller has not confirmed
-    /// the rewind of the groups' offsets, because some of them may then still be beyond the stop.
-    pub(super) async fn before_fail_over(&self, topics: &[Mirrored]) -> bool {
+    /// The failover must wait if the controller has not confirmed the rewind of the groups' offsets,
+    /// because some of them may then still be beyond the stop.
+    pub(super) async fn before_fail_over(&self, topics: &[Mirrored]) -> Clearance {
         if topics.is_empty() {
-            return true;
+            return Clearance::Proceed;
         }
 
         // A sync round stuck on a dead source may hold the lock. It writes no more offsets for these topics.
         let copied_offsets = self.copied_offsets.try_lock().ok();
         let none = machine::Written::default();
-        if !self.rewind(topics, copied_offsets.as_deref().unwrap_or(&none)).await {
-            return false;
+        let written = copied_offsets.as_deref().unwrap_or(&none);
+        if self.rewind(topics, written).await == Clearance::Wait {
+            return Clearance::Wait;
         }
         drop(copied_offsets);
 
@@ -431,7 +438,7 @@ impl<'a> LinkSync<'a> {
         if let Err(why) = until(Instant::now() + FAIL_OVER_MAX, Box::pin(work)).await {
             self.note(Part::Groups, Outcome { problem: Some(why), ..Outcome::default() });
         }
-        !fence.has_failed
+        fence.clearance()
     }
 
     /// Whether no partition of `topics` that this broker leads has heard from the source lately.
@@ -479,8 +486,8 @@ impl<'a> LinkSync<'a> {
     }
 
     /// Rewinds the groups' offsets that are beyond a truncation or a stop. This needs no source.
-    /// Returns false if the controller was asked to confirm the topics' state, and has not.
-    async fn rewind(&self, topics: &[Mirrored], copied_offsets: &machine::Written) -> bool {
+    /// A stop must wait if the controller was asked to confirm the topics' state, and has not.
+    async fn rewind(&self, topics: &[Mirrored], copied_offsets: &machine::Written) -> Clearance {
         let mut here = self.here();
         let mut fence = Fence::default();
         let work = Box::pin(groups::rewind(
@@ -496,7 +503,7 @@ impl<'a> LinkSync<'a> {
         if problem.is_some() || !is_on(self.link, Part::Groups) {
             self.note(Part::Groups, Outcome { problem, ..Outcome::default() });
         }
-        !fence.has_failed
+        fence.clearance()
     }
 
     fn begin(&self, occasion: RoundReason, source: Cluster) -> Round<'a> {
@@ -514,10 +521,10 @@ impl<'a> LinkSync<'a> {
         }
     }
 
-    /// Runs the parts of one sync round for `topics`, and notes the outcome of each. Returns false
-    /// if the source cannot be reached, or if a graceful stop must wait: because offsets were not
-    /// synced, or masked fields would be lost.
-    async fn round(&self, occasion: RoundReason, topics: &[Mirrored]) -> bool {
+    /// Runs the parts of one sync round for `topics`, and notes the outcome of each. A graceful
+    /// stop must wait if the source cannot be reached, offsets were not synced, or masked fields
+    /// would be lost.
+    async fn round(&self, occasion: RoundReason, topics: &[Mirrored]) -> Clearance {
         let link = self.link;
         let began = Instant::now();
         let parts: Vec<_> = Part::ALL
@@ -537,7 +544,7 @@ impl<'a> LinkSync<'a> {
                 for part in parts {
                     self.note(part, Outcome { problem: Some(why.clone()), ..Outcome::default() });
                 }
-                return false;
+                return Clearance::Wait;
             }
         };
 
@@ -557,10 +564,10 @@ impl<'a> LinkSync<'a> {
                 (part == Part::Groups && outcome.problem.is_some()) || round.lacks_consent;
             self.note(part, outcome);
             if blocks_stop && occasion == RoundReason::GracefulStop {
-                return false;
+                return Clearance::Wait;
             }
         }
-        true
+        Clearance::Proceed
     }
 
     /// Runs one part of a sync round.

@@ -19,6 +19,13 @@ use vltava_runtime::together::together;
 /// The most partitions that are asked at once.
 const ASKED_MAX: usize = 256;
 
+/// Where a partition ends for a switch.
+enum End {
+    At(Offset),
+    /// Why the end does not count yet. The switch asks again.
+    NotReady(String),
+}
+
 /// Collects the end offsets of the partitions that this broker leads in the switch `id`: the final
 /// ends of fenced topics at the source, and the copied ends of mirrored topics at the destination.
 /// A partition that is not ready is listed with the reason.
@@ -53,9 +60,10 @@ pub(super) async fn collect(context: &Context, image: &Image, id: &SwitchId) -> 
     }
 
     for (replica, end) in ends {
+        let name = &replica.name;
         match end {
-            Ok(end) => answer.ends.push((replica.name.topic.clone(), replica.name.partition, end)),
-            Err(why) => answer.add_not_ready(&replica.name.topic, replica.name.partition, &why),
+            End::At(offset) => answer.ends.push((name.topic.clone(), name.partition, offset)),
+            End::NotReady(why) => answer.add_not_ready(&name.topic, name.partition, &why),
         }
     }
     answer
@@ -71,27 +79,24 @@ fn led_replicas(context: &Context, topic: &TopicImage) -> Vec<Arc<Replica>> {
 
 /// The final end of a fenced log. It is read in the partition's actor, so no write is under way,
 /// and all later leaders know the fence too.
-async fn final_end(replica: &Arc<Replica>) -> Result<Offset, String> {
+async fn final_end(replica: &Arc<Replica>) -> End {
     let asked = replica.clone();
     let end = replica.with_log(move |log| {
         if !asked.settings().is_fenced || !log.view().is_leader() {
-            return Err("Its leader at the source has changed.");
+            return End::NotReady("Its leader at the source has changed.".into());
         }
         match log.producers().oldest_transaction() {
-            Some(_) => Err("A transaction is open at the source: see `vltava why lso`."),
-            None => Ok(log.log_end_offset()),
+            Some(_) => {
+                End::NotReady("A transaction is open at the source: see `vltava why lso`.".into())
+            }
+            None => End::At(log.log_end_offset()),
         }
     });
-    end.await.unwrap_or_else(|code| Err(code.message())).map_err(str::to_owned)
+    end.await.unwrap_or_else(|code| End::NotReady(code.message().into()))
 }
 
 /// The committed end of a mirror that has passed the checks for this switch, and keeps up with its source.
-fn copied_end(
-    context: &Context,
-    image: &Image,
-    replica: &Replica,
-    serial: i64,
-) -> Result<Offset, String> {
+fn copied_end(context: &Context, image: &Image, replica: &Replica, serial: i64) -> End {
     let shared_progress = Mirrors::from_context(context)
         .progress
         .lock()
@@ -101,7 +106,7 @@ fn copied_end(
     let progress = shared_progress.lock();
     let stored = mirrors::stored(image, replica.id.topic_id, replica.id.partition);
     if let Some(why) = stored.failure.or_else(|| progress.problem.clone()) {
-        return Err(why);
+        return End::NotReady(why);
     }
 
     // The fetcher must have checked the log for this very switch, in the present leader epoch, and
@@ -109,7 +114,7 @@ fn copied_end(
     let is_ready = progress.checked_for == Some((serial, replica.leader_epoch()))
         && context.clock.now() - progress.last_caught_up_at <= SILENCE_MAX_MS;
     match replica.open_view() {
-        Some(view) if is_ready => Ok(view.high_watermark()),
-        _ => Err("It has not caught up with the source.".to_owned()),
+        Some(view) if is_ready => End::At(view.high_watermark()),
+        _ => End::NotReady("It has not caught up with the source.".to_owned()),
     }
 }
