@@ -191,6 +191,16 @@ fn is_unclear((code, _): &Verdict, changes: usize) -> bool {
     changes > 1 && *code != 0 && *code != ErrorCode::ClusterAuthorizationFailed.code()
 }
 
+/// The marks with which controllers, those of 0.5.0 too, end the setting's name when they refuse a
+/// topic for a rule or a tenant's limit. The response has no field for that name.
+const LIMIT_NAME_ENDS: [char; 3] = [':', ',', '='];
+
+/// Whether `error` refuses a topic for the rule or the tenant's limit in the setting `key`.
+pub(super) fn violates_limit(error: &ClientError, key: &str) -> bool {
+    error.code() == Some(ErrorCode::PolicyViolation)
+        && error.to_string().split(key).skip(1).any(|rest| rest.starts_with(LIMIT_NAME_ENDS))
+}
+
 /// Builds the change that carries out `steps`, which are all those for the link `name` and its
 /// settings. A link is changed like the settings of a config resource, together with an action.
 fn link_change(wanted: &Wanted, name: &str, steps: &[&Step]) -> AlterConfigsResource {
@@ -271,14 +281,9 @@ impl Sender<'_> {
 
     /// Whether `error` refuses a topic for a rule or a tenant's limit that the steps change or remove.
     fn is_about_changing_limit(&self, error: &ClientError) -> bool {
-        if error.code() != Some(ErrorCode::PolicyViolation) {
-            return false;
-        }
-        // The controller's message names the limit's setting.
-        let message = error.to_string();
         self.steps
             .iter()
-            .any(|step| matches!(&step.item, Item::Limit(key) if message.contains(key)))
+            .any(|step| matches!(&step.item, Item::Limit(key) if violates_limit(error, key)))
     }
 
     /// Changes the settings of `resources`. The response names each resource, and `item_named` turns

@@ -15,8 +15,9 @@ use vltava_network::sasl::{Login, Mechanism};
 
 /// The most failed logins of one command. A change of all passwords must not look like an attack.
 const FAILED_LOGINS_MAX: usize = 5;
-/// The words by which Kafka and Vltava refuse a wrong password. The error code has other causes too.
-const WRONG_PASSWORD: &str = "invalid credentials";
+/// The words by which Kafka refuses a wrong password, and Vltava after it. They count as protocol,
+/// because the error code has other causes too.
+pub(super) const WRONG_PASSWORD: &str = "invalid credentials";
 
 /// How a secret of the files compares with the one in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,15 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use super::changing::violates_limit;
 use super::interruptions::UnderReplicated;
 use super::limits::{self, Topics};
 use super::model::{Item, Topic};
-use super::passwords::{Comparison, Comparisons};
+use super::passwords::{Comparison, Comparisons, WRONG_PASSWORD};
 use super::present::Present;
 use super::record::{Notes, Record};
 use super::steps::{Action, Plan, Step};
 use super::wanted::{Secrets, Wanted};
+use vltava_client::ClientError;
+use vltava_config::topic_rules::{self, TopicRules};
+use vltava_config::{Config, Overlay};
 use vltava_network::sasl::Mechanism;
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::state::{Handover, Mirror, Phase};
 
 mod spelling;
@@ -493,6 +498,35 @@ fn access_that_was_given_by_hand_is_named_when_its_user_leaves() {
             "{plan}"
         );
     }
+}
+
+#[test]
+fn a_refusal_is_about_the_limit_whose_whole_name_it_has() {
+    let refusal = |text: String| ClientError::api(ErrorCode::PolicyViolation.code(), Some(text));
+
+    for rule in ["replicas >= 3", "no rule at all"] {
+        let rules = BTreeMap::from([("topic.rule.safer".to_owned(), rule.to_owned())]);
+        let config = Config::combined([]).with_overlay(Overlay::new(Some(&rules), None));
+        let rules = TopicRules::from_config(&config).unwrap();
+        let settings = BTreeMap::new();
+        let topic =
+            topic_rules::Topic { name: "t", partitions: 1, replicas: 1, settings: &settings };
+        let Some(broken) = rules.broken_by(topic) else { panic!("{rule} is not broken") };
+        let error = refusal(format!("Topic 't' would break the rule {broken}"));
+        assert!(violates_limit(&error, "topic.rule.safer"), "{error}");
+        assert!(!violates_limit(&error, "topic.rule.safe"), "{error}");
+    }
+
+    let error = refusal("2 more would exceed quota.partitions.shop.eu.=10.".to_owned());
+    assert!(violates_limit(&error, "quota.partitions.shop.eu."));
+    assert!(!violates_limit(&error, "quota.partitions.shop."));
+}
+
+#[test]
+fn a_wrong_password_is_known_by_the_words_of_kafka() {
+    let told = "Authentication failed during authentication due to invalid credentials with SASL \
+                mechanism SCRAM-SHA-512";
+    assert!(told.contains(WRONG_PASSWORD));
 }
 
 #[test]
