@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::plan::{Plan, Pool, Settings};
 use vltava_config::container::{self, Image};
-use vltava_config::{Config, keys, parse_value};
+use vltava_config::{Config, describe, keys, parse_value, topic_rules};
 use vltava_network::http::Url;
 use vltava_network::ldap::Directory;
 use vltava_objects::archive;
@@ -80,12 +80,15 @@ fn pool_config(plan: &Plan, pool: &Pool) -> Result<Option<Known>, String> {
             Ok(Some(Known { config, left_out }))
         }
         Ok(config) => Ok(Some(Known { config, left_out })),
-        Err(why) => {
-            let is_about_unknown =
-                why.contains(REFERENCE) || unknown.keys().any(|name| why.contains(name));
-            if is_complete && !is_about_unknown { Err(why) } else { Ok(None) }
-        }
+        Err(why) if is_complete && unknown.keys().all(|name| is_opaque(name)) => Err(why),
+        Err(_) => Ok(None),
     }
+}
+
+/// Whether no value of the setting `name` can make a [`Config`] invalid. Secrets and the settings
+/// of plugins are read later, by the code that uses them.
+fn is_opaque(name: &str) -> bool {
+    describe::is_broker_secret(name) && !topic_rules::is_rule(name)
 }
 
 /// Fails if the nodes would refuse to send a secret to another machine in clear text.

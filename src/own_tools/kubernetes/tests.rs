@@ -87,6 +87,9 @@ fn a_wrong_setting_is_named() {
         check("replica.fetch.wait.max.ms=60000 replica.socket.timeout.ms=${env:MS}"),
         Ok(())
     );
+    assert!(check("replica.fetch.wait.max.ms=60000 ssl.key.password=${env:KEY}").is_err());
+    assert_eq!(check("controller.listener.names=${env:NAME}"), Ok(()));
+    assert_eq!(check("topic.rule.safe=${env:RULE}"), Ok(()));
 
     for (service, exposed) in [
         ("ldap", "ldap.java.naming.provider.url=ldap://a.test"),
