@@ -264,16 +264,16 @@ pub(super) async fn create(
     // The first pass only validates the topics, with all their settings, before any is created.
     for validate_only in [true, false] {
         for topics in split_into_requests(topics) {
-            let topics = topics.into_iter().map(|topic| {
+            let new_topics = topics.iter().map(|topic| {
                 let mut new_topic = creatable(topic, replication_factor);
                 new_topic.configs.retain(|config| validate_only || !is_guard(&config.name));
                 new_topic
             });
-            let mut request = admin::topics::create_request(topics.collect(), TIMEOUT_MS);
+            let mut request = admin::topics::create_request(new_topics.collect(), TIMEOUT_MS);
             request.validate_only = validate_only;
             for topic in cluster.ask(&request).await?.topics {
                 let created = ClientError::check(topic.error_code, topic.error_message)
-                    .map_err(|error| not_created(&topic.name, &error.to_string()));
+                    .map_err(|error| not_created(&topic.name, &error, &topics));
                 // The second pass may have created other topics before this one failed.
                 if validate_only { created? } else { created.map_err(with_advice_to_delete)? }
             }
@@ -282,16 +282,17 @@ pub(super) async fn create(
     Ok(())
 }
 
-/// The error for a topic that the cluster refuses.
-fn not_created(topic: &str, why: &str) -> Exception {
+/// The error for the topic `name`, which is one of `topics`, and which the cluster refuses.
+fn not_created(name: &str, error: &ClientError, topics: &[&Topic]) -> Exception {
+    let is_masked = topics.iter().any(|topic| topic.name == name && masks::is_masked(topic));
     // The backup's own ACLs on the cluster cannot come first: they may lock out this user, or the nodes.
-    let next = if why.contains("allow.everyone.if.no.acl.found") {
-        "\nThe backup's ACLs are restored after its topics. Run vltava acls --add --cluster to give All to this \
-         user and then to the nodes, and restore again."
+    let next = if is_masked && error.code() == Some(ErrorCode::InvalidConfig) {
+        "\nThe backup's ACLs are restored after its topics. If the masks need an ACL on the cluster, run vltava \
+         acls --add --cluster to give All to this user and then to the nodes, and restore again."
     } else {
         ""
     };
-    Exception::plain(format!("{topic} cannot be created: {why}{next}"))
+    Exception::plain(format!("{name} cannot be created: {error}{next}"))
 }
 
 /// Splits the topics into requests: a controller refuses one that generates too many metadata records.
@@ -502,9 +503,15 @@ mod tests {
 
     #[test]
     fn refused_masks_come_with_advice() {
-        let advises = |why: &str| not_created("t", why).message.contains("acls --add --cluster");
-        assert!(advises("with allow.everyone.if.no.acl.found and no ACL on the cluster"));
-        assert!(!advises("it exists"));
+        let advises = |code: ErrorCode, topic: &Topic| {
+            let error = ClientError::api(code.code(), None);
+            not_created(&topic.name, &error, &[topic]).message.contains("acls --add --cluster")
+        };
+        let mut masked = topic(1);
+        masked.configs.insert("masked.tags".to_owned(), "PII".to_owned());
+        assert!(advises(ErrorCode::InvalidConfig, &masked));
+        assert!(!advises(ErrorCode::TopicAlreadyExists, &masked));
+        assert!(!advises(ErrorCode::InvalidConfig, &topic(1)));
     }
 
     #[test]
