@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::plan::{Plan, Pool, Settings};
 use vltava_config::container::{self, Image};
-use vltava_config::{Config, describe, keys, parse_value, topic_rules};
+use vltava_config::{Config, keys, parse_value};
 use vltava_network::http::Url;
 use vltava_network::ldap::Directory;
 use vltava_objects::archive;
@@ -73,22 +73,20 @@ fn pool_config(plan: &Plan, pool: &Pool) -> Result<Option<Known>, String> {
     settings.retain(|name, _| !left_out.contains(name));
 
     let is_complete = left_out.is_empty();
-    match Config::from_map(settings).map_err(|error| error.to_string()) {
+    let parse = |settings| Config::from_map(settings).map_err(|error| error.to_string());
+    let mut known = settings.clone();
+    known.retain(|name, _| !unknown.contains_key(name));
+    match parse(settings) {
         Ok(config) if is_complete => {
             check_store(&config)?;
             ListenerSecurity::check_token_parties(&config)?;
             Ok(Some(Known { config, left_out }))
         }
         Ok(config) => Ok(Some(Known { config, left_out })),
-        Err(why) if is_complete && unknown.keys().all(|name| is_opaque(name)) => Err(why),
+        // An error that stays the same without the references does not depend on their values.
+        Err(why) if is_complete && parse(known).is_err_and(|without| without == why) => Err(why),
         Err(_) => Ok(None),
     }
-}
-
-/// Whether no value of the setting `name` can make a [`Config`] invalid. Secrets and the settings
-/// of plugins are read later, by the code that uses them.
-fn is_opaque(name: &str) -> bool {
-    describe::is_broker_secret(name) && !topic_rules::is_rule(name)
 }
 
 /// Fails if the nodes would refuse to send a secret to another machine in clear text.

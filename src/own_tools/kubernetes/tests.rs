@@ -88,6 +88,7 @@ fn a_wrong_setting_is_named() {
         Ok(())
     );
     assert!(check("replica.fetch.wait.max.ms=60000 ssl.key.password=${env:KEY}").is_err());
+    assert!(check("replica.fetch.wait.max.ms=60000 broker.rack=${env:RACK}").is_err());
     assert_eq!(check("controller.listener.names=${env:NAME}"), Ok(()));
     assert_eq!(check("topic.rule.safe=${env:RULE}"), Ok(()));
 
