@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from drills.life.ledger import KEYS
 from drills.life.records import number_in, value
@@ -24,6 +24,8 @@ from drills.life.records import number_in, value
 # The number of records in a transaction.
 ROUND = 10
 OFFSET_SECONDS = 15
+# What a producer raises after a fatal error: sometimes the bare error, or a SystemError that it has caused.
+FAILURES = (KafkaException, KafkaError, SystemError, TimeoutError)
 PAUSE_SECONDS: dict[str, float] = {}
 MAY_WRITE: defaultdict[str, threading.Event] = defaultdict(threading.Event)
 
@@ -79,7 +81,7 @@ def retire(producer: Producer) -> None:
     """Empties a producer that has failed. Destroying one that still has records can crash the process."""
     producer.purge()
     while len(producer) > 0:
-        with suppress(KafkaException, SystemError):
+        with suppress(*FAILURES):
             producer.poll(0.1)
 
 
@@ -103,7 +105,7 @@ def write(topic: str, is_transactional: bool) -> None:
                 transact(producer, topic, numbers, group)
             else:
                 send(producer, topic, numbers)
-        except (KafkaException, SystemError, TimeoutError) as error:
+        except FAILURES as error:
             say("error", topic, repr(error))
             if producer is not None:
                 retire(producer)
