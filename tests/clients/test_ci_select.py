@@ -33,6 +33,7 @@ def select(folder: Path, *arguments: str) -> list[str]:
 
 
 ALL = select(TOP, "--all")
+GENERAL = [step for step in ALL if step not in ("optimised", "packages", "self-checks")]
 
 
 @pytest.fixture
@@ -57,10 +58,11 @@ def clone(tmp_path: Path) -> Path:
         ("docs/recover/undo.md", []),
         ("docs/run/production.md", ["debian"]),
         ("config/helm/values.yaml", ["chart"]),
-        ("src/log/append.rs", ALL),
-        ("Cargo.lock", ALL),
-        ("tests/clients/support/node.py", ALL),
-        ("a new folder/with a file", ALL),
+        ("src/packages/go/go.mod", ["packages"]),
+        ("src/log/append.rs", GENERAL),
+        ("Cargo.lock", GENERAL),
+        ("tests/clients/support/node.py", GENERAL),
+        ("a new folder/with a file", GENERAL),
     ],
 )
 def test_a_change_needs_the_same_steps_before_and_after_its_commit(clone: Path, path: str, expected: list[str]) -> None:
@@ -79,17 +81,17 @@ def test_all_commits_since_origin_count(clone: Path) -> None:
     assert select(clone, "--all") == ALL
 
 
-def test_everything_runs_if_the_change_is_not_known(clone: Path) -> None:
-    assert select(clone) == ALL
+def test_the_general_steps_run_if_the_change_is_not_known(clone: Path) -> None:
+    assert select(clone) == GENERAL
     write(clone, HANDLER)
-    assert select(clone, "--since", "no-such-commit") == ALL
+    assert select(clone, "--since", "no-such-commit") == GENERAL
     git(clone, "remote", "remove", "origin")
-    assert select(clone) == ALL
+    assert select(clone) == GENERAL
 
 
 def test_a_file_that_has_moved_counts_at_its_old_place_too(clone: Path) -> None:
     git(clone, "mv", "src/log/append.rs", "src/requests/api/handlers")
-    assert select(clone) == ALL
+    assert select(clone) == GENERAL
 
 
 def test_some_lines_need_a_step_in_any_file(clone: Path) -> None:
