@@ -20,7 +20,7 @@ use crate::outbox::is_foreign;
 use vltava_client::admin::{settings, topics};
 use vltava_client::connection::Purpose;
 use vltava_client::consumer::Chunk;
-use vltava_client::offsets::{self, EARLIEST, LATEST};
+use vltava_client::offsets::{EARLIEST, LATEST, offset_at};
 use vltava_client::partition::{Target, missing};
 use vltava_client::{ClientError, Cluster, Settings, fetch};
 use vltava_config::LogConfig;
@@ -282,20 +282,11 @@ impl Destination {
 
     /// The offset after the last record of a partition, committed or not.
     pub(crate) async fn end_offset(&mut self, partition: &TopicPartition) -> Result<Offset> {
-        self.offset(partition, LATEST).await
-    }
-
-    async fn offset(&mut self, partition: &TopicPartition, time: Millis) -> Result<Offset> {
-        let ask = async |cluster: &mut Cluster| {
-            cluster.find_leader(partition).await?;
-            let offset = offsets::list_offset(cluster, partition, time, READ_UNCOMMITTED).await;
-            offset.inspect_err(|_| cluster.forget_leader(partition))
-        };
-        Ok(self.cluster.retry(ask).await?)
+        Ok(offset_at(&mut self.cluster, partition, LATEST, READ_UNCOMMITTED).await?)
     }
 
     pub(crate) async fn scan(&mut self, partition: TopicPartition) -> Result<Scan> {
-        let next = self.offset(&partition, EARLIEST).await?;
+        let next = offset_at(&mut self.cluster, &partition, EARLIEST, READ_UNCOMMITTED).await?;
         let end = self.end_offset(&partition).await?;
         Ok(Scan { partition, next, end })
     }

@@ -603,6 +603,15 @@ impl Cluster {
     /// look them up again.
     pub async fn retry<T>(
         &mut self,
+        attempt: impl AsyncFnMut(&mut Self) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.retry_if(ClientError::is_retriable, attempt).await
+    }
+
+    /// As [`Self::retry`], for the errors that `may_pass` accepts.
+    pub(crate) async fn retry_if<T>(
+        &mut self,
+        may_pass: fn(&ClientError) -> bool,
         mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let mut pause = Pause::until(self.deadline);
@@ -617,7 +626,7 @@ impl Cluster {
                 report(-1, &self.bootstrap.join(","), error);
             }
             match outcome {
-                Err(error) if error.is_retriable() && pause.again().await => {}
+                Err(error) if may_pass(&error) && pause.again().await => {}
                 other => return other,
             }
         }

@@ -8,7 +8,8 @@
 //! leaders and coordinators by metadata, and retries transient errors. [`produce`], [`fetch`] and [`offsets`] have the
 //! single requests to a partition's leader, and [`internal_topic`] reads the brokers' own topics with them.
 //! [`producer`] writes a stream of records, and [`consumer`] reads topics, also as a member of a group.
-//! [`transactions`] writes to several topics at once. [`admin`] has the calls of administration.
+//! [`transactions`] writes to several topics at once. Every writer that numbers its batches does so with
+//! [`idempotence`]. [`admin`] has the calls of administration.
 //!
 //! # What must stay true
 //!
@@ -33,6 +34,7 @@ pub mod events;
 mod failure;
 pub mod fetch;
 pub mod healer;
+pub mod idempotence;
 pub mod identity;
 pub mod internal_topic;
 pub mod membership;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::consumer::is_transient;
 use crate::partition::{Target, no_leader};
 use crate::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
@@ -99,6 +100,22 @@ pub async fn list_offset(
     let mut offsets =
         list_offsets(cluster, &[(partition.clone(), time)].into(), isolation_level).await?;
     offsets.remove(partition).ok_or_else(no_leader)?
+}
+
+/// As [`list_offset`], but finds the leader, and retries until the deadline.
+pub async fn offset_at(
+    cluster: &mut Cluster,
+    partition: &TopicPartition,
+    time: Millis,
+    isolation_level: i8,
+) -> Result<Offset, ClientError> {
+    cluster
+        .retry_if(is_transient, async |cluster| {
+            cluster.find_leader(partition).await?;
+            let offset = list_offset(cluster, partition, time, isolation_level).await;
+            offset.inspect_err(|_| cluster.forget_leader(partition))
+        })
+        .await
 }
 
 /// The committed offsets of a group, of these partitions or of all. Partitions without one are left out.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::consumer::is_transient;
 use crate::{ClientError, Cluster, Connection};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, NONE, NodeId, PartitionId, TopicId, TopicPartition};
@@ -74,6 +75,25 @@ impl Cluster {
             self.metadata(Some(std::slice::from_ref(&partition.topic)), false).await?;
         }
         self.leader(&partition.topic, partition.partition).ok_or_else(no_leader)
+    }
+
+    /// Runs `attempt` with a connection to the partition's leader. After a transient error it looks
+    /// the leader up again, until the deadline. A timeout is transient too, because a leader that
+    /// hangs is replaced in the end. So it must be harmless to repeat the attempt.
+    pub async fn at_leader<T>(
+        &mut self,
+        partition: &TopicPartition,
+        mut attempt: impl AsyncFnMut(&Self, &Connection) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let mut attempt_once = async |cluster: &mut Self| {
+            let leader = cluster.find_leader(partition).await?;
+            let connection = cluster.node(leader).await?;
+            attempt(cluster, &connection).await
+        };
+        self.retry_if(is_transient, async |cluster| {
+            attempt_once(cluster).await.inspect_err(|_| cluster.forget_leader(partition))
+        })
+        .await
     }
 
     /// A connection to the leader of a partition in the latest metadata.

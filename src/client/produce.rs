@@ -3,12 +3,11 @@
 
 use bytes::Bytes;
 
+use crate::ClientError;
 use crate::partition::{self, Broker, Target, missing};
-use crate::{ClientError, Cluster};
 use vltava_protocol::types::{Offset, PartitionId, TopicId};
-use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 use vltava_protocol::wire::messages::produce::{
-    PartitionProduceData, ProduceRequest, TopicProduceData,
+    PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
 
 /// Builds the request that writes batches to partitions of one topic, with `acks=all`. The leader
@@ -45,29 +44,14 @@ pub async fn send(
 ) -> Result<Offset, ClientError> {
     let request = request((target.topic, target.topic_id), [(target.partition, batch)], timeout_ms);
     let topics = leader.ask_up_to(&request, version_max(&request)).await?.responses;
-    let written = topics
-        .into_iter()
-        .flat_map(|topic| topic.partition_responses)
-        .next()
-        .ok_or_else(missing)?;
-    let message = written.error_message.filter(|message| !message.is_empty());
-    ClientError::check(written.error_code, message).map(|()| written.base_offset)
+    let answer = topics.into_iter().flat_map(|topic| topic.partition_responses).next();
+    base_offset(&answer.ok_or_else(missing)?)
 }
 
-/// A new id and epoch for an idempotent producer. Retries until the deadline.
-pub async fn new_producer_id(cluster: &mut Cluster) -> Result<(i64, i16), ClientError> {
-    let request = InitProducerIdRequest {
-        transactional_id: None,
-        transaction_timeout_ms: i32::MAX,
-        ..Default::default()
-    };
-    cluster
-        .retry(async |cluster| {
-            let answer = cluster.ask(&request).await?;
-            ClientError::check(answer.error_code, None)?;
-            Ok((answer.producer_id, answer.producer_epoch))
-        })
-        .await
+/// The offset that a leader's `answer` gives to a batch, or its error.
+pub fn base_offset(answer: &PartitionProduceResponse) -> Result<Offset, ClientError> {
+    let message = answer.error_message.clone().filter(|message| !message.is_empty());
+    ClientError::check(answer.error_code, message).map(|()| answer.base_offset)
 }
 
 #[cfg(test)]

@@ -1,16 +1,18 @@
 //! Transactions of version 2 and later (KIP-890): brokers add the partitions that they are written to,
 //! and each end brings a new epoch.
 //!
-//! [`Identity`] has the requests to the coordinator, which [`crate::producer`] uses too. A [`Writer`]
-//! writes [`Batches`] to any number of topics, for a caller that collects its records by itself.
+//! [`Identity::begin`] and [`Identity::end`] are the requests to the coordinator, which
+//! [`crate::producer`] uses too. A [`Writer`] writes [`Batches`] to any number of topics, for a caller
+//! that collects its records by itself.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
 use crate::cluster::CoordinatorKind;
+use crate::idempotence::{Identity, stored_at};
 use crate::partition::{Broker, NAMED_VERSION_MAX, missing};
-use crate::{ClientError, Cluster};
+use crate::{ClientError, Cluster, produce};
 use vltava_protocol::types::{NodeId, PartitionId, TopicPartition, by_topic};
 use vltava_protocol::wire::compression::Compression;
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
@@ -27,15 +29,6 @@ const FEATURE: &str = "transaction.version";
 const LEVEL: i16 = 2;
 /// How long a leader waits for its followers.
 const TIMEOUT_MS: i32 = 20_000;
-
-/// The id and the epoch of a transactional producer.
-#[derive(Clone, Copy, Debug)]
-pub struct Identity {
-    /// The producer id.
-    pub id: i64,
-    /// The producer epoch.
-    pub epoch: i16,
-}
 
 impl Identity {
     /// Asks for an identity. That fences the earlier producer with this `transactional_id`, and
@@ -147,8 +140,8 @@ pub struct Writer {
     cluster: Cluster,
     transactional_id: String,
     identity: Identity,
-    /// The next sequence of each partition that the open transaction has written to.
-    sequences: BTreeMap<TopicPartition, i32>,
+    /// How many records the open transaction has written to each partition.
+    written: BTreeMap<TopicPartition, u64>,
 }
 
 impl Writer {
@@ -160,7 +153,7 @@ impl Writer {
     ) -> Result<Self, ClientError> {
         let identity =
             Identity::begin(&mut cluster, &transactional_id, transaction_timeout_ms).await?;
-        Ok(Self { cluster, transactional_id, identity, sequences: BTreeMap::new() })
+        Ok(Self { cluster, transactional_id, identity, written: BTreeMap::new() })
     }
 
     /// Adds `batches` to the open transaction, or to a new one. Returns when all are acknowledged.
@@ -169,10 +162,9 @@ impl Writer {
         loop {
             let mut unsent = BTreeMap::new();
             for (partition, batch) in batches.take_first() {
-                let sequence = self.sequences.entry(partition.clone()).or_default();
-                let batch = batch.producer(self.identity.id, self.identity.epoch, *sequence);
-                // Sequences wrap around to 0.
-                *sequence = sequence.wrapping_add(batch.len() as i32) & i32::MAX;
+                let written = self.written.entry(partition.clone()).or_default();
+                let batch = self.identity.stamp(batch, *written);
+                *written += batch.len() as u64;
                 unsent.insert(partition, batch.transactional(true).build());
             }
             if unsent.is_empty() {
@@ -186,10 +178,10 @@ impl Writer {
 
     /// Commits the open transaction, if there is one.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
-        if !self.sequences.is_empty() {
+        if !self.written.is_empty() {
             self.identity =
                 self.identity.end(&mut self.cluster, &self.transactional_id, true).await?;
-            self.sequences.clear();
+            self.written.clear();
         }
         Ok(())
     }
@@ -279,9 +271,8 @@ fn remove_acknowledged(
     for topic in response.responses {
         for result in topic.partition_responses {
             let partition = TopicPartition::new(&*topic.name, result.index);
-            let message = result.error_message.filter(|message| !message.is_empty());
-            match ClientError::check(result.error_code, message) {
-                Ok(()) => drop(unsent.remove(&partition)),
+            match stored_at(produce::base_offset(&result)) {
+                Ok(_) => drop(unsent.remove(&partition)),
                 Err(error) => errors.push(naming(&partition, error)),
             }
         }

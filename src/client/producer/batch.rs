@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::Record;
 use super::settings::Settings;
+use crate::idempotence::Identity;
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::records::{self, BatchBuilder, RecordHeader};
 
@@ -19,8 +20,8 @@ use vltava_protocol::wire::records::{self, BatchBuilder, RecordHeader};
 const COMPRESSION_FACTOR_MAX: usize = 32;
 const BUILT_HERE: &str = "the batch was built here";
 
-/// A producer's id and epoch, and the sequence of a batch's first record.
-type Sequence = (i64, i16, i32);
+/// A producer's id and epoch, and how many records of that epoch precede a batch in its partition.
+type Sequence = (Identity, u64);
 
 /// Records that are sent together, with the caller's tags.
 pub(super) struct Batch<T> {
@@ -105,8 +106,8 @@ impl<T> Batch<T> {
 
         if let Contents::Open(builder) = &mut self.contents {
             let mut builder = std::mem::take(&mut **builder);
-            if let Some((id, epoch, sequence)) = sequence {
-                builder = builder.producer(id, epoch, sequence).transactional(transactional);
+            if let Some((identity, records_before)) = sequence {
+                builder = identity.stamp(builder, records_before).transactional(transactional);
             }
             let size = builder.uncompressed_size();
             let bytes = builder.build();
@@ -268,7 +269,7 @@ impl<T> Queue<T> {
     /// Takes the next batch with its bytes, stamped with `producer`'s id and epoch if there is one.
     pub(super) fn take(
         &mut self,
-        producer: Option<(i64, i16)>,
+        producer: Option<Identity>,
         transactional: bool,
     ) -> Option<(Batch<T>, Bytes)> {
         let mut batch = self.ready.pop_front()?;
@@ -289,12 +290,10 @@ impl<T> Queue<T> {
 
     /// Returns the sequence of record `number`. `None` if the producer is not idempotent, or if its
     /// epoch would overflow.
-    fn sequence_for(&self, producer: Option<(i64, i16)>, number: u64) -> Option<Sequence> {
-        let (id, epoch) = producer?;
+    fn sequence_for(&self, producer: Option<Identity>, number: u64) -> Option<Sequence> {
+        let Identity { id, epoch } = producer?;
         let epoch = i16::try_from(i32::from(epoch) + self.epoch_bumps).ok()?;
-        // Sequences wrap from 2³¹ − 1 to 0.
-        let sequence = number.saturating_sub(self.epoch_start) & 0x7fff_ffff;
-        Some((id, epoch, i32::try_from(sequence).ok()?))
+        Some((Identity { id, epoch }, number.saturating_sub(self.epoch_start)))
     }
 
     /// Counts a batch that succeeded or failed as no longer in flight.
@@ -380,7 +379,7 @@ mod tests {
 
     fn take(queue: &mut Queue<u8>) -> (Batch<u8>, Bytes) {
         assert!(queue.is_ready());
-        queue.take(Some((7, 0)), false).expect("a batch")
+        queue.take(Some(Identity { id: 7, epoch: 0 }), false).expect("a batch")
     }
 
     #[test]

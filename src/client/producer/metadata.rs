@@ -8,7 +8,8 @@ use tokio::time::timeout;
 
 use super::batch::Queue;
 use super::{Producer, ProducerError, RETRY, metrics};
-use crate::{ClientError, produce};
+use crate::ClientError;
+use crate::idempotence::Identity;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random;
 use vltava_runtime::pause::Pause;
@@ -28,7 +29,7 @@ impl<T: Send + 'static> Producer<T> {
         self.metrics.metadata_at = Instant::now();
 
         if self.settings.idempotent && self.settings.transactional_id.is_none() {
-            self.id_and_epoch = Some(produce::new_producer_id(&mut self.cluster).await?);
+            self.identity = Some(Identity::new(&mut self.cluster).await?);
         }
 
         self.connect(count).await;

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
+use crate::idempotence::Identity;
 use crate::{ClientError, Cluster, Connection};
 use batch::{Pushed, Queue};
 use metadata::CONNECT_TIMEOUT_INITIAL;
@@ -108,7 +109,7 @@ pub struct Producer<T> {
     /// The time of the next periodic metadata refresh.
     next_refresh: Instant,
     /// The producer id and epoch. `None` without idempotence, and until they have been fetched.
-    id_and_epoch: Option<(i64, i16)>,
+    identity: Option<Identity>,
     /// One task for each Produce request that waits for its response.
     requests: JoinSet<Completed<T>>,
     /// The number of unanswered requests to each leader.
@@ -160,7 +161,7 @@ impl<T: Send + 'static> Producer<T> {
             sticky: 0,
             sticky_bytes: 0,
             next_refresh: Instant::now(),
-            id_and_epoch: None,
+            identity: None,
             requests: JoinSet::new(),
             in_flight: HashMap::new(),
             connect_timeout: CONNECT_TIMEOUT_INITIAL,
@@ -195,7 +196,7 @@ impl<T: Send + 'static> Producer<T> {
         let index = self.choose_partition(&record);
         // A transactional producer gets its id only from `init_transactions`, which must come
         // first.
-        if self.id_and_epoch.is_none() && self.settings.transactional_id.is_some() {
+        if self.identity.is_none() && self.settings.transactional_id.is_some() {
             return Err(self.uninitialised(index));
         }
         if self.buffered_bytes > self.settings.buffer_bytes {

@@ -10,6 +10,7 @@ use super::batch::Batch;
 use super::settings::Settings;
 use super::{Done, Producer, ProducerError};
 use crate::connection::Answer;
+use crate::idempotence::stored_at;
 use crate::{ClientError, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, PartitionId};
@@ -106,7 +107,7 @@ impl<T: Send + 'static> Producer<T> {
             let taken = self
                 .queues
                 .get_mut(index)
-                .and_then(|queue| queue.take(self.id_and_epoch, transactional_id.is_some()));
+                .and_then(|queue| queue.take(self.identity, transactional_id.is_some()));
             let Some((batch, bytes)) = taken else { continue };
             self.metrics.meters.record_batch(&batch, bytes.len());
             data.push((batch.partition, bytes));
@@ -192,9 +193,6 @@ impl<T: Send + 'static> Producer<T> {
             && batch.opened.elapsed() <= self.settings.delivery_timeout;
 
         let outcome = match outcome {
-            // The broker already has the batch from an earlier attempt, but does not tell its
-            // offset.
-            Err(_) if code == Some(ErrorCode::DuplicateSequenceNumber) => Ok(-1),
             Err(_)
                 if may_resend
                     && code == Some(ErrorCode::MessageTooLarge)
@@ -290,7 +288,8 @@ fn batch_error(error: &ClientError) -> ClientError {
     }
 }
 
-/// Returns the offset that `response` gives to the batch of `partition`, or the batch's error.
+/// Returns the offset that `response` gives to the batch of `partition`, or the batch's error. The
+/// offset of a duplicate is −1.
 fn base_offset(response: &ProduceResponse, partition: PartitionId) -> Result<Offset, ClientError> {
     let result = response
         .responses
@@ -305,8 +304,8 @@ fn base_offset(response: &ProduceResponse, partition: PartitionId) -> Result<Off
         .first()
         .and_then(|error| error.batch_index_error_message.clone())
         .or_else(|| result.error_message.clone());
-    ClientError::check(result.error_code, message)?;
-    Ok(result.base_offset)
+    let answer = ClientError::check(result.error_code, message).map(|()| result.base_offset);
+    Ok(stored_at(answer)?.unwrap_or(-1))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::{Producer, ProducerError, Queue, metrics};
-use crate::transactions::Identity;
+use crate::idempotence::Identity;
 use vltava_protocol::error::ErrorCode;
 
 impl<T: Send + 'static> Producer<T> {
@@ -22,7 +22,7 @@ impl<T: Send + 'static> Producer<T> {
                     _ => error.into(),
                 })?;
 
-        self.id_and_epoch = Some((identity.id, identity.epoch));
+        self.identity = Some(identity);
         metrics::time(&mut self.metrics.meters.init_ns, start);
         Ok(())
     }
@@ -56,14 +56,12 @@ impl<T: Send + 'static> Producer<T> {
         if !self.in_transaction {
             return Ok(());
         }
-        let Some((id, epoch)) = self.id_and_epoch else { return Ok(()) };
+        let Some(identity) = self.identity else { return Ok(()) };
 
         let start = Instant::now();
         let transactional_id = self.transactional_id();
-        let identity =
-            Identity { id, epoch }.end(&mut self.cluster, &transactional_id, committed).await?;
+        self.identity = Some(identity.end(&mut self.cluster, &transactional_id, committed).await?);
 
-        self.id_and_epoch = Some((identity.id, identity.epoch));
         self.in_transaction = false;
         let meters = &mut self.metrics.meters;
         metrics::time(if committed { &mut meters.commit_ns } else { &mut meters.abort_ns }, start);

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use super::letter::Chosen;
 use super::report::Outcome;
-use crate::records::writing::{self, Producer, Unwritten};
+use crate::records::writing::{self, Producer};
+use vltava_client::idempotence::Unwritten;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::types::{Millis, TopicPartition};
 use vltava_protocol::wire::compression::Codec;
@@ -16,13 +17,13 @@ const BATCH_BYTES_MAX: usize = 16 << 10;
 /// Sends the records of one step.
 pub(super) struct Sender {
     producer: Producer,
-    /// The sequence number of the next record in each partition.
-    sequences: BTreeMap<TopicPartition, i32>,
+    /// How many records the producer has written to each partition.
+    written: BTreeMap<TopicPartition, u64>,
 }
 
 impl Sender {
     pub(super) async fn new(cluster: &mut Cluster) -> Result<Self, ClientError> {
-        Ok(Self { producer: Producer::new(cluster).await?, sequences: BTreeMap::new() })
+        Ok(Self { producer: Producer::new(cluster).await?, written: BTreeMap::new() })
     }
 
     /// Sends the records of `letters`, in their order within each partition, and sets their
@@ -55,14 +56,14 @@ impl Sender {
         // A large original may have fitted into its topic only because it was compressed.
         let is_large = letters[0].content().bytes() > BATCH_BYTES_MAX;
         let codec = if is_large { Codec::Gzip } else { Codec::None };
-        let sequence = self.sequences.get(&place).copied().unwrap_or(0);
+        let written = self.written.get(&place).copied().unwrap_or(0);
         let records = letters.iter().map(|one| (now, one.content()));
-        let batch = self.producer.batch(sequence, codec, records);
+        let batch = self.producer.batch(written, codec, records);
 
         let Err(Unwritten { error, may_be_written }) =
             writing::write(cluster, &place, &batch).await
         else {
-            *self.sequences.entry(place).or_default() += letters.len() as i32;
+            *self.written.entry(place).or_default() += letters.len() as u64;
             for one in letters {
                 one.outcome = Outcome::Sent;
             }

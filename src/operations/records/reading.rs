@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{explained, invalid};
 use vltava_client::consumer::{Chunk, gap};
-use vltava_client::offsets::{EARLIEST, list_offset, list_offsets};
+use vltava_client::offsets::{self, EARLIEST, list_offsets};
 use vltava_client::partition::{NAMED_VERSION_MAX, Target};
 use vltava_client::{ClientError, Cluster, fetch};
 use vltava_protocol::collect::CollectMap;
@@ -36,13 +36,7 @@ pub(crate) async fn offset_at(
     place: &TopicPartition,
     time: Millis,
 ) -> Result<Offset, ClientError> {
-    cluster
-        .retry(async |cluster| {
-            cluster.find_leader(place).await?;
-            let offset = list_offset(cluster, place, time, Isolation::Uncommitted as i8).await;
-            offset.inspect_err(|_| cluster.forget_leader(place))
-        })
-        .await
+    offsets::offset_at(cluster, place, time, Isolation::Uncommitted as i8).await
 }
 
 /// Looks up the offset at `time` in each of `places`, with retries.

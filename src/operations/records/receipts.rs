@@ -7,9 +7,10 @@ use std::ops::{ControlFlow, Range};
 
 use serde::Serialize;
 
-use super::{explained, invalid, reading, writing};
+use super::writing::WRITE_TIMEOUT_MS;
+use super::{explained, invalid, reading};
 use vltava_client::admin::{settings, topics};
-use vltava_client::{ClientError, Cluster};
+use vltava_client::{ClientError, Cluster, produce};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random::entropy;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
@@ -107,10 +108,10 @@ impl ReceiptTopic {
         let value = serde_json::to_vec(receipt).expect("a receipt has only texts and numbers");
         let place = &self.place;
         let written = cluster
-            .retry(async |cluster| {
+            .at_leader(place, async |_, leader| {
                 let mut batch = BatchBuilder::new();
                 batch.append(now, Some(&key()), Some(&value));
-                writing::write_once(cluster, place, &batch.build()).await
+                produce::send(leader, place.into(), batch.build(), WRITE_TIMEOUT_MS).await
             })
             .await;
         written.map_err(|error| explained(error, &format!("{place} takes no receipt")))

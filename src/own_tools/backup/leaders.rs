@@ -1,43 +1,12 @@
 //! The leaders of partitions, which change while a backup or a restore runs.
 
-use vltava_client::{ClientError, Cluster, Connection};
-use vltava_protocol::types::TopicPartition;
-
-/// Runs `attempt` with a connection to the partition's leader. After a transient error it looks the leader up again,
-/// until the deadline.
-pub(super) async fn at_leader<T>(
-    cluster: &mut Cluster,
-    partition: &TopicPartition,
-    mut attempt: impl AsyncFnMut(&Cluster, &Connection) -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
-    let mut attempt_once = async |cluster: &mut Cluster| {
-        let leader = cluster.find_leader(partition).await?;
-        let connection = cluster.node(leader).await?;
-        attempt(cluster, &connection).await
-    };
-    cluster
-        .retry(async |cluster| {
-            attempt_once(cluster)
-                .await
-                .inspect_err(|_| cluster.forget_leader(partition))
-                .map_err(timeout_as_disconnect)
-        })
-        .await
-}
+use vltava_client::{ClientError, Cluster};
 
 /// Whether each partition of a topic has a leader.
 pub(super) async fn is_led(cluster: &mut Cluster, topic: &str) -> Result<bool, ClientError> {
     let answer = cluster.metadata(Some(&[topic.to_owned()]), false).await?;
     let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(partitions.all(|partition| partition.leader_id >= 0))
-}
-
-/// Treats a timeout as a disconnect: the leader may have died, so the request is retried with a new one.
-pub(super) fn timeout_as_disconnect(error: ClientError) -> ClientError {
-    match error {
-        ClientError::Timeout(why) => ClientError::Disconnected(std::io::Error::other(why)),
-        other => other,
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use super::leaders::at_leader;
 use super::manifest::Topic;
 use vltava_client::admin::settings::{self, Scope, TOPIC};
 use vltava_client::{ClientError, Cluster};
@@ -203,7 +202,7 @@ pub(super) async fn present(
     partition: &TopicPartition,
     awaited: &Changes,
 ) -> Result<BTreeMap<String, String>, ClientError> {
-    let values = at_leader(cluster, partition, async |_, leader| {
+    let values = cluster.at_leader(partition, async |_, leader| {
         let request = settings::describe_request(TOPIC, [&partition.topic], Scope::All);
         let configs = settings::described(leader.ask(&request).await?)?;
         let values = configs

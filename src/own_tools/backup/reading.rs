@@ -3,9 +3,8 @@
 //! It skips an offset only if the leader confirms that it has no record, and notices when a new leader's log diverges
 //! from the records already read (KIP-320).
 
-use super::leaders::{at_leader, timeout_as_disconnect};
 use vltava_client::consumer::{Chunk, gap};
-use vltava_client::offsets::list_offset;
+use vltava_client::offsets::offset_at;
 use vltava_client::partition::Target;
 use vltava_client::{ClientError, Cluster, Connection, fetch};
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -61,10 +60,11 @@ impl<'a> Reader<'a> {
         from: Offset,
         bytes_max: i32,
     ) -> Result<Fetched, ClientError> {
-        at_leader(cluster, self.partition, async |cluster, leader| {
-            self.fetch_once(cluster, leader, from, bytes_max).await
-        })
-        .await
+        cluster
+            .at_leader(self.partition, async |cluster, leader| {
+                self.fetch_once(cluster, leader, from, bytes_max).await
+            })
+            .await
     }
 
     /// Sends one Fetch request to the leader. If the response has no records, the leader must confirm
@@ -201,13 +201,7 @@ pub(super) async fn offset(
     partition: &TopicPartition,
     time: Millis,
 ) -> Result<Offset, ClientError> {
-    cluster
-        .retry(async |cluster| {
-            cluster.find_leader(partition).await?;
-            let offset = list_offset(cluster, partition, time, READ_COMMITTED).await;
-            offset.inspect_err(|_| cluster.forget_leader(partition)).map_err(timeout_as_disconnect)
-        })
-        .await
+    offset_at(cluster, partition, time, READ_COMMITTED).await
 }
 
 /// A checksum of the time, the key, the value and the headers of a record.

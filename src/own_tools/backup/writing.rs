@@ -8,15 +8,15 @@ use std::ops::{ControlFlow, RangeInclusive};
 use bytes::Bytes;
 
 use super::encrypted;
-use super::leaders::at_leader;
 use super::limits::{self, Limits};
 use super::manifest::{File, Partition, Topic};
 use super::place::Place;
 use super::reading::{FETCH_BYTES, Reader, fingerprint, is_out_of_range, offset};
 use super::restore::Wanted;
 use vltava_client::consumer::Chunk;
+use vltava_client::idempotence::{self, Identity};
 use vltava_client::offsets::{EARLIEST, LATEST};
-use vltava_client::{ClientError, Cluster, produce};
+use vltava_client::{ClientError, Cluster};
 use vltava_protocol::extensions::header;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::records::BatchBuilder;
@@ -57,7 +57,7 @@ impl Writer<'_> {
     ) -> Result<Moved, Exception> {
         let mut moved = Moved::default();
         // Produce idempotently, so that a retried batch is written once.
-        let (producer_id, epoch) = produce::new_producer_id(self.cluster).await?;
+        let producer = Identity::new(self.cluster).await?;
         // Leave ample room below the topic's `max.message.bytes`.
         let batch_bytes = self.limits.message_bytes().map_or(BATCH_BYTES, |limit| limit / 2);
 
@@ -67,8 +67,7 @@ impl Writer<'_> {
             // records, which were deleted before the backup.
             let chunk = Chunk::new(partition.clone(), saved.start, bytes);
             let first_offset = moved.next;
-            let prepared =
-                repack(&chunk, producer_id, epoch, batch_bytes.min(BATCH_BYTES), &mut moved)?;
+            let prepared = repack(&chunk, producer, batch_bytes.min(BATCH_BYTES), &mut moved)?;
 
             if prepared.has_keyless {
                 self.limits.admit_keyless();
@@ -81,11 +80,11 @@ impl Writer<'_> {
             }
 
             for (expected, batch) in &prepared.batches {
-                let written = at_leader(self.cluster, partition, async |_, leader| {
-                    produce::send(leader, partition.into(), batch.clone(), TIMEOUT_MS).await
-                })
-                .await?;
-                if written != *expected {
+                let written = idempotence::write(self.cluster, partition, batch, TIMEOUT_MS).await;
+                // A duplicate comes without its offset. `check_records` finds out if it is misplaced.
+                if let Some(written) = written.map_err(|unwritten| unwritten.error)?
+                    && written != *expected
+                {
                     return Err(Exception::plain(format!(
                         "{partition}: a record was written at {written} instead of {expected}; does somebody else write to the topic?"
                     )));
@@ -210,8 +209,7 @@ struct Prepared {
 /// Adds each record's old offset to `moved`, which assigns it the next new offset.
 fn repack(
     chunk: &Chunk,
-    producer: i64,
-    epoch: i16,
+    producer: Identity,
     batch_bytes: usize,
     moved: &mut Moved,
 ) -> Result<Prepared, ClientError> {
@@ -223,12 +221,9 @@ fn repack(
             builder.uncompressed_size() + record.size_in_bytes > batch_bytes
         });
         if needs_new_batch {
-            // The sequence is the offset, as for a single producer that has written all earlier records.
-            // Sequences wrap around at 2^31.
-            let sequence = i32::try_from(moved.next % (1 << 31)).unwrap_or(0);
-            let builder = BatchBuilder::new()
-                .compression(header.codec().unwrap_or_default())
-                .producer(producer, epoch, sequence);
+            // The producer has written all earlier records of the partition, which begins at offset 0.
+            let builder = BatchBuilder::new().compression(header.codec().unwrap_or_default());
+            let builder = producer.stamp(builder, moved.next.cast_unsigned());
             if let Some((first, full)) = current.replace((moved.next, builder)) {
                 prepared.batches.push((first, full.build()));
             }
@@ -314,7 +309,7 @@ mod tests {
         let chunk = Chunk::new(TopicPartition::new("t", 0), 41, builder.build());
         let mut moved = Moved::default();
         let Prepared { batches, .. } =
-            repack(&chunk, 3, 0, 1, &mut moved).expect("they are records");
+            repack(&chunk, Identity { id: 3, epoch: 0 }, 1, &mut moved).expect("they are records");
         assert_eq!(batches.iter().map(|(first, _)| *first).collect::<Vec<_>>(), [0, 1]);
         assert_eq!((moved.next, moved.find(42)), (2, 1));
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::failure::{Failure, check};
 use vltava_client::consumer::is_transient;
+use vltava_client::idempotence::{Identity, stored_at};
 use vltava_client::partition::no_leader;
 use vltava_client::partitioner::partition_of;
 use vltava_client::{ClientError, Cluster, produce};
@@ -16,15 +17,12 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random;
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicId, TopicPartition};
-use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 use vltava_protocol::wire::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest,
 };
 use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
 use vltava_runtime::pause::Pause;
 
-/// The last version of InitProducerId that every broker has without further settings.
-const INIT_VERSION_MAX: i16 = 4;
 /// The size at which a batch takes no more records.
 const BATCH_BYTES: usize = 256 << 10;
 /// How long a leader may wait for its followers, in ms.
@@ -58,6 +56,7 @@ impl Outgoing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Written {
     pub(super) partition: PartitionId,
+    /// −1 if the leader had the record already, and has not told where.
     pub(super) offset: Offset,
     pub(super) timestamp: Millis,
 }
@@ -99,12 +98,11 @@ impl<'a> Target<'a> {
     }
 }
 
-/// A producer id, its epoch, and the sequence number of the next record.
+/// A producer id with its epoch, and how many records it has written to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Sequence {
-    id: i64,
-    epoch: i16,
-    next: i32,
+    identity: Identity,
+    written: u64,
 }
 
 /// The unwritten records of one partition, as indexes into the call's records.
@@ -150,9 +148,8 @@ impl Producer {
     ) -> Vec<Result<Written, Failure>> {
         let mut outcomes: Outcomes = vec![None; records.len()];
         let mut queues = self.queue_records(cluster, target, records, &mut outcomes);
-        // A `Sequence` is a producer id with its epoch and the next sequence number. `fresh` has
-        // the latest producer id at the number 0: a partition that has not been written to starts
-        // with it. `stop` is the error that has ended the writing early, if any.
+        // A partition that has not been written to starts with `fresh`. `stop` is the error that
+        // has ended the writing early, if any.
         let mut fresh = self.fresh.take();
         let stop = write(cluster, target.name, records, &mut queues, &mut fresh, &mut outcomes)
             .await
@@ -280,21 +277,13 @@ async fn write(
 
 /// Gets a new producer id from any broker.
 async fn new_sequence(cluster: &mut Cluster) -> Result<Sequence, ClientError> {
-    let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    cluster
-        .retry(async |cluster: &mut Cluster| {
-            let node = cluster.any().await?;
-            let answer = node
-                .send(&request, node.version_up_to::<InitProducerIdRequest>(INIT_VERSION_MAX)?)
-                .await?;
-            // Report a topic authorization error: only a user who may write to no topic gets no producer id.
-            if answer.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
-                return Err(ClientError::Api(ErrorCode::TopicAuthorizationFailed.into()));
-            }
-            ClientError::check(answer.error_code, None)?;
-            Ok(Sequence { id: answer.producer_id, epoch: answer.producer_epoch, next: 0 })
-        })
-        .await
+    match Identity::new(cluster).await {
+        // Report a topic authorization error: only a user who may write to no topic gets no producer id.
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+            Err(ClientError::Api(ErrorCode::TopicAuthorizationFailed.into()))
+        }
+        identity => Ok(Sequence { identity: identity?, written: 0 }),
+    }
 }
 
 /// Sends the first pending batch of each partition to its leader, and returns a response for each.
@@ -358,8 +347,8 @@ impl PartitionQueue {
     /// Encodes the first pending batch. Returns `None` without a batch or a producer id.
     fn first_batch(&self, records: &[Outgoing]) -> Option<bytes::Bytes> {
         let numbers = self.batches.front()?;
-        let Sequence { id, epoch, next } = self.sequence?;
-        let mut batch = BatchBuilder::new().producer(id, epoch, next);
+        let Sequence { identity, written } = self.sequence?;
+        let mut batch = identity.stamp(BatchBuilder::new(), written);
         for record in numbers.iter().map(|number| &records[*number]) {
             let headers = record.headers.iter().map(|(name, value)| RecordHeader {
                 key: name.as_bytes(),
@@ -386,13 +375,13 @@ impl PartitionQueue {
     ) -> Option<Failure> {
         let mut batch = self.batches.pop_front()?;
         let (error, culprits) = match response {
-            Ok(answer) if answer.error_code == 0 => {
-                self.acknowledge(&batch, partition, &answer, records, outcomes);
-                return None;
-            }
-            Ok(answer) => {
-                (ClientError::api(answer.error_code, answer.error_message), answer.record_errors)
-            }
+            Ok(answer) => match stored_at(produce::base_offset(&answer)) {
+                Ok(base_offset) => {
+                    self.acknowledge(&batch, partition, base_offset, &answer, records, outcomes);
+                    return None;
+                }
+                Err(error) => (error, answer.record_errors),
+            },
             Err(error) => (error, Vec::new()),
         };
 
@@ -439,11 +428,13 @@ impl PartitionQueue {
         &mut self,
         batch: &[usize],
         partition: PartitionId,
+        base_offset: Option<Offset>,
         answer: &PartitionProduceResponse,
         records: &[Outgoing],
         outcomes: &mut Outcomes,
     ) {
-        for (offset, &number) in (answer.base_offset..).zip(batch) {
+        for (index, &number) in (0..).zip(batch) {
+            let offset = base_offset.map_or(-1, |base_offset| base_offset + index);
             let has_append_time = answer.log_append_time_ms >= 0;
             let timestamp =
                 if has_append_time { answer.log_append_time_ms } else { records[number].timestamp };
@@ -451,8 +442,7 @@ impl PartitionQueue {
         }
 
         if let Some(sequence) = &mut self.sequence {
-            let count = i32::try_from(batch.len()).unwrap_or(0);
-            sequence.next = sequence.next.wrapping_add(count) & i32::MAX;
+            sequence.written += batch.len() as u64;
         }
         self.unresolved_error = None;
     }
@@ -517,6 +507,7 @@ impl PartitionQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use vltava_protocol::wire::records::BatchHeader;
 
     /// Applies these responses to a partition's batch of four records. The outcomes are offsets or error codes.
     fn after(
@@ -531,7 +522,8 @@ mod tests {
         };
         let records: Vec<_> = (0..4).map(record).collect();
         let mut outcomes: Outcomes = vec![None; 4];
-        let sequence = Some(Sequence { id: 9, epoch: 0, next: i32::MAX });
+        let identity = Identity { id: 9, epoch: 0 };
+        let sequence = Some(Sequence { identity, written: i32::MAX as u64 });
         let mut queue =
             PartitionQueue { batches: [vec![0, 1, 2, 3]].into(), sequence, unresolved_error: None };
         for (code, culprit) in responses {
@@ -552,12 +544,26 @@ mod tests {
         (queue, outcomes.into_iter().map(|outcome| outcome.map(short)).collect())
     }
 
+    /// The sequence number that the partition's next batch gets.
+    fn next_sequence(queue: &PartitionQueue) -> Option<i32> {
+        let Sequence { identity, written } = queue.sequence?;
+        let mut batch = identity.stamp(BatchBuilder::new(), written);
+        batch.append(1, None, None);
+        Some(BatchHeader::parse(&batch.build()).ok()??.base_sequence)
+    }
+
+    #[test]
+    fn a_duplicate_is_written_without_an_offset() {
+        let (queue, outcomes) = after(&[(ErrorCode::DuplicateSequenceNumber, None)]);
+        assert_eq!((next_sequence(&queue), outcomes), (Some(3), vec![Some(Ok(-1)); 4]));
+    }
+
     #[test]
     fn a_refused_record_fails_alone() {
         let (queue, outcomes) =
             after(&[(ErrorCode::InvalidRecord, Some(1)), (ErrorCode::None, None)]);
         assert_eq!(outcomes, [Ok(10), Err(40002), Ok(11), Ok(12)].map(Some));
-        assert_eq!(queue.sequence.map(|one| one.next), Some(2), "sequence numbers wrap around");
+        assert_eq!(next_sequence(&queue), Some(2), "sequence numbers wrap around");
         let (queue, outcomes) = after(&[(ErrorCode::MessageTooLarge, None); 3]);
         assert_eq!(
             (queue.batches, &outcomes[..2]),
@@ -568,7 +574,7 @@ mod tests {
     #[test]
     fn a_batch_that_may_have_been_written_never_gets_another_id() {
         let (queue, outcomes) = after(&[(ErrorCode::RequestTimedOut, None)]);
-        assert_eq!((queue.sequence.map(|one| one.next), outcomes), (Some(i32::MAX), vec![None; 4]));
+        assert_eq!((next_sequence(&queue), outcomes), (Some(i32::MAX), vec![None; 4]));
         let (queue, outcomes) =
             after(&[(ErrorCode::RequestTimedOut, None), (ErrorCode::UnknownProducerId, None)]);
         assert!(queue.batches.is_empty() && queue.sequence.is_none());
