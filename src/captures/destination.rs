@@ -21,8 +21,8 @@ use vltava_client::admin::{settings, topics};
 use vltava_client::connection::Purpose;
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, LATEST, offset_at};
-use vltava_client::partition::{Target, missing};
-use vltava_client::{ClientError, Cluster, Settings, fetch};
+use vltava_client::partition::Target;
+use vltava_client::{ClientError, Cluster, Settings, read};
 use vltava_config::LogConfig;
 use vltava_metadata::tables::{self, Mode};
 use vltava_protocol::captures::Capture;
@@ -371,8 +371,7 @@ impl Scan {
     pub(crate) async fn next(&mut self, destination: &mut Destination) -> Result<Option<Chunk>> {
         let deadline = Instant::now() + RETRIES_MAX;
         while self.next < self.end {
-            let chunk =
-                destination.cluster.retry(async |cluster| self.fetch(cluster).await).await?;
+            let chunk = self.fetch(&mut destination.cluster).await?;
             let end = chunk.end()?;
             if end > self.next {
                 self.next = end;
@@ -390,24 +389,54 @@ impl Scan {
         Ok(None)
     }
 
+    /// Fetches from the next offset on. The chunk is empty if the records are held back, or after a gap.
     async fn fetch(&self, cluster: &mut Cluster) -> Result<Chunk, ClientError> {
-        let leader = cluster.find_leader(&self.partition).await?;
-        let request = FetchRequest {
-            isolation_level: READ_COMMITTED,
-            max_bytes: FETCH_BYTES,
-            min_bytes: 1,
-            max_wait_ms: 200,
-            ..fetch::request([Target::from(&self.partition).read_from(self.next, FETCH_BYTES)])
-        };
+        let fetching = cluster.at_leader(&self.partition, async |_, leader| {
+            let wanted = Target::from(&self.partition).read_from(self.next, FETCH_BYTES);
+            let options = FetchRequest {
+                isolation_level: READ_COMMITTED,
+                max_bytes: FETCH_BYTES,
+                min_bytes: 1,
+                max_wait_ms: 200,
+                ..Default::default()
+            };
+            read::once(leader, wanted, options).await
+        });
+        Ok(fetching.await?.chunk)
+    }
+}
 
-        let fetching = async {
-            let data = fetch::send(&*cluster.node(leader).await?, &request).await?.pop();
-            let data = data.ok_or_else(missing)?;
-            ClientError::check(data.error_code, None).map(|()| data)
-        };
-        let data = fetching.await.inspect_err(|_| cluster.forget_leader(&self.partition))?;
-        let records = data.records.unwrap_or_default();
-        Ok(Chunk::new(self.partition.clone(), self.next, records)
-            .without(data.aborted_transactions))
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_client::consumer::gap;
+    use vltava_client::testing;
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::fetch::{
+        FetchResponse, FetchableTopicResponse, PartitionData,
+    };
+    use vltava_protocol::wire::messages::metadata::MetadataRequest;
+
+    #[tokio::test]
+    async fn a_scan_waits_for_a_quota_and_passes_a_gap() {
+        let mut at_gap = PartitionData { last_stable_offset: 9, ..Default::default() };
+        gap::attach(&mut at_gap, 7);
+        // A throttled client gets a response without partitions.
+        let mut answers = VecDeque::from([vec![], vec![at_gap]]);
+        let address = testing::serve(&[(ApiKey::Metadata, 9), (ApiKey::Fetch, 12)], move |asked| {
+            if asked.key == ApiKey::Metadata {
+                let metadata = testing::metadata(&[(0, asked.port)], "t", &[0]);
+                return asked.answer::<MetadataRequest>(&metadata);
+            }
+            let partitions = answers.pop_front()?;
+            let responses = vec![FetchableTopicResponse { partitions, ..Default::default() }];
+            asked.answer::<FetchRequest>(&FetchResponse { responses, ..Default::default() })
+        });
+
+        let cluster = &mut Cluster::new(&address.await, Settings::default(), RETRIES_MAX);
+        let scan = Scan { partition: TopicPartition::new("t", 0), next: 5, end: 9 };
+        for end in [5, 7] {
+            assert_eq!(scan.fetch(cluster).await.and_then(|chunk| chunk.end()).ok(), Some(end));
+        }
     }
 }

@@ -7,6 +7,7 @@
 //! connection to each address, opened again when lost, without retries. [`Cluster`] is for tools: it finds nodes,
 //! leaders and coordinators by metadata, and retries transient errors. [`produce`], [`fetch`] and [`offsets`] have the
 //! single requests to a partition's leader, and [`internal_topic`] reads the brokers' own topics with them.
+//! [`read`] is one step through a range of offsets, past gaps.
 //! [`producer`] writes a stream of records, and [`consumer`] reads topics, also as a member of a group.
 //! [`transactions`] writes to several topics at once. Every writer that numbers its batches does so with
 //! [`idempotence`]. [`admin`] has the calls of administration.
@@ -47,6 +48,7 @@ pub mod pool;
 pub mod problems;
 pub mod produce;
 pub mod producer;
+pub mod read;
 pub mod release;
 pub mod requests;
 mod security;

@@ -36,6 +36,11 @@ impl Chunk {
         Self { aborted, ..self }
     }
 
+    /// The fetched batches, with those of aborted transactions. The last may be cut off.
+    pub const fn batches(&self) -> &Bytes {
+        &self.bytes
+    }
+
     pub(super) fn size(&self) -> usize {
         self.bytes.len()
     }
@@ -96,22 +101,32 @@ impl Chunk {
         bytes_max: usize,
         mut visit: impl FnMut(&BatchHeader, &Record<'_>) -> ControlFlow<()>,
     ) -> Result<Offset, ClientError> {
-        let mut aborted = self.aborted.clone().unwrap_or_default();
-        // The earliest transaction comes last, where `pop_if` takes it.
-        aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
-        // The producers whose current transaction is aborted.
-        let mut aborting = BTreeSet::new();
+        self.walk(bytes_max, false, |header, record, _| visit(header, record))
+    }
+
+    /// As [`Self::records_within`], but also visits the records of aborted transactions. The second
+    /// argument of `visit` says whether a record is one of those.
+    pub fn records_with_aborted(
+        &self,
+        bytes_max: usize,
+        mut visit: impl FnMut(&Record<'_>, bool) -> ControlFlow<()>,
+    ) -> Result<Offset, ClientError> {
+        self.walk(bytes_max, true, |_, record, is_aborted| visit(record, is_aborted))
+    }
+
+    fn walk(
+        &self,
+        bytes_max: usize,
+        visits_aborted: bool,
+        mut visit: impl FnMut(&BatchHeader, &Record<'_>, bool) -> ControlFlow<()>,
+    ) -> Result<Offset, ClientError> {
+        let mut aborts = Aborts::new(self.aborted.as_deref());
         let mut next = self.position;
 
         for batch in split(&self.bytes) {
             let batch = batch.map_err(invalid_records)?;
             let header = *batch.header();
-            // Everything that the producer wrote from the transaction's first record to its marker is aborted.
-            while let Some(transaction) =
-                aborted.pop_if(|transaction| transaction.first_offset <= header.last_offset())
-            {
-                aborting.insert(transaction.producer_id);
-            }
+            let is_aborted = aborts.covers(&header);
 
             // Brokers send whole stored batches: the first ones may lie before the fetch offset. A
             // control batch among these is still needed, since it may end an aborted transaction.
@@ -119,11 +134,7 @@ impl Chunk {
                 continue;
             }
 
-            // Control batches are read, since they end the transactions.
-            let is_aborted = !header.is_control()
-                && header.is_transactional()
-                && aborting.contains(&header.producer_id);
-            if !is_aborted {
+            if visits_aborted || !is_aborted {
                 batch.check_crc().map_err(invalid_records)?;
                 let payload = batch.payload(bytes_max).map_err(invalid_records)?;
                 for record in payload.records() {
@@ -131,7 +142,7 @@ impl Chunk {
                     if header.is_control() {
                         let marker = ControlType::parse(record.key).map_err(invalid_records)?;
                         if marker == ControlType::Abort {
-                            aborting.remove(&header.producer_id);
+                            aborts.end(header.producer_id);
                         }
                         continue;
                     }
@@ -139,7 +150,7 @@ impl Chunk {
                         continue;
                     }
                     next = record.offset + 1;
-                    if visit(&header, &record).is_break() {
+                    if visit(&header, &record, is_aborted).is_break() {
                         return Ok(next);
                     }
                 }
@@ -150,6 +161,42 @@ impl Chunk {
             next = next.max(header.next_offset());
         }
         Ok(next)
+    }
+}
+
+/// Follows the aborted transactions of a fetch response through its batches.
+pub struct Aborts {
+    /// The first offset and the producer of each transaction that has not begun. The earliest is last.
+    upcoming: Vec<(Offset, i64)>,
+    /// The producers whose current transaction is aborted.
+    aborting: BTreeSet<i64>,
+}
+
+impl Aborts {
+    /// Begins before the first batch of a response that lists these `aborted` transactions.
+    pub fn new(aborted: Option<&[AbortedTransaction]>) -> Self {
+        let listed = aborted.into_iter().flatten();
+        let mut upcoming = Vec::from_iter(listed.map(|it| (it.first_offset, it.producer_id)));
+        upcoming.sort_by_key(|(first_offset, _)| std::cmp::Reverse(*first_offset));
+        Self { upcoming, aborting: BTreeSet::new() }
+    }
+
+    /// Moves on to the next batch, and returns whether it has the records of an aborted transaction.
+    pub fn covers(&mut self, header: &BatchHeader) -> bool {
+        // Everything that the producer wrote from the transaction's first record to its marker is aborted.
+        while let Some((_, producer_id)) =
+            self.upcoming.pop_if(|(first_offset, _)| *first_offset <= header.last_offset())
+        {
+            self.aborting.insert(producer_id);
+        }
+        header.is_transactional()
+            && !header.is_control()
+            && self.aborting.contains(&header.producer_id)
+    }
+
+    /// Notes that the present batch is the marker that ends this producer's transaction.
+    pub fn end(&mut self, producer_id: i64) {
+        self.aborting.remove(&producer_id);
     }
 }
 

@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use crate::offsets::{Committer, Positions, commit_positions};
 use crate::{ClientError, Cluster};
 pub use assignors::Assignor;
-pub use chunk::Chunk;
+pub use chunk::{Aborts, Chunk};
 pub use error::ConsumerError;
 use fetch::Fetched;
 use member::{Change, Member};

@@ -256,9 +256,9 @@ impl<S: Source> Replay<'_, S> {
         let mut trace = if end < claim.from { Trace::Unknown } else { Trace::Absent };
         let mut next = claim.from;
         while next < end {
-            let fetched = fetch(cluster, &place, next..end, Isolation::Uncommitted).await?;
+            let chunk = fetch(cluster, &place, next..end, Isolation::Uncommitted).await?.chunk;
             let mut expected = next;
-            for batch in split(&fetched.batches).map_while(Result::ok) {
+            for batch in split(chunk.batches()).map_while(Result::ok) {
                 let header = batch.header();
                 if header.producer_id == claim.producer.id {
                     return Ok(Trace::Written);
@@ -268,13 +268,13 @@ impl<S: Source> Replay<'_, S> {
                 }
                 expected = header.next_offset().max(expected);
             }
-            if fetched.position > next {
+            if chunk.position > next {
                 trace = Trace::Unknown;
             } else if expected == next {
                 let why = format!("{place} has no whole batch at offset {next}");
                 return Err(ClientError::api(ErrorCode::CorruptMessage.code(), Some(why)));
             }
-            next = expected.max(fetched.position);
+            next = expected.max(chunk.position);
         }
         Ok(trace)
     }

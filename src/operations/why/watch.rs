@@ -17,9 +17,8 @@ use super::{Answer, TRANSACTION_USUAL_MS, lso, recall};
 use vltava_client::admin::groups::Group;
 use vltava_client::admin::partitions::known_offsets;
 use vltava_client::admin::topics;
-use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, LATEST, committed};
-use vltava_client::{ClientError, Cluster, fetch};
+use vltava_client::{ClientError, Cluster, read};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::events::{Event, Kind, Question};
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
@@ -200,11 +199,9 @@ async fn next_record(
     from: Offset,
 ) -> Option<Offset> {
     let wanted = cluster.target(place).read_from(from, FETCH_BYTES);
-    let request = FetchRequest { isolation_level: READ_COMMITTED, ..fetch::request([wanted]) };
-    let leader = cluster.node(cluster.leader(&place.topic, place.partition)?).await.ok()?;
-    let fetched = fetch::send(&*leader, &request).await.ok()?.pop()?;
-    let chunk =
-        Chunk::new(place.clone(), from, fetched.records?).without(fetched.aborted_transactions);
+    let options = FetchRequest { isolation_level: READ_COMMITTED, ..Default::default() };
+    let leader = cluster.connect_to_leader(&place.topic, place.partition).await.ok()?;
+    let chunk = read::once(&leader, wanted, options).await.ok()?.chunk;
 
     let mut first = None;
     let end = chunk.records_within(4 << 20, |_, record| {

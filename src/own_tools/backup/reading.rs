@@ -3,13 +3,13 @@
 //! It skips an offset only if the leader confirms that it has no record, and notices when a new leader's log diverges
 //! from the records already read (KIP-320).
 
-use vltava_client::consumer::{Chunk, gap};
+use vltava_client::consumer::Chunk;
 use vltava_client::offsets::offset_at;
 use vltava_client::partition::Target;
-use vltava_client::{ClientError, Cluster, Connection, fetch};
+use vltava_client::{ClientError, Cluster, Connection, read};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicPartition};
-use vltava_protocol::wire::messages::fetch::{FetchRequest, PartitionData};
+use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::records::{BatchHeader, Record, checksum, checksum_of, split};
 use vltava_runtime::faults;
 
@@ -79,81 +79,38 @@ impl<'a> Reader<'a> {
         let version = connection.version_up_to::<FetchRequest>(VERSION_MAX)?;
         let detects_divergence = version == VERSION_MAX;
         let epoch = if detects_divergence { cluster.leader_epoch(self.partition) } else { NONE };
-        let mut request = self.request(from, bytes_max, epoch);
-        // Add the field that makes the leader say where the gap ends, if it has no records at `from`.
-        gap::ask(&mut request, version);
-
-        let mut partitions = fetch::partitions(connection.send(&request, version).await?)?;
-        // A throttled client gets a response without partitions.
-        let mut response = partitions.pop().ok_or_else(|| self.no_records_error(from))?;
-        ClientError::check(response.error_code, None)?;
-        // A new leader may lack records that were read from the previous one. Report that as out of
-        // range, so that callers have one error for a log that has lost records.
-        if response.diverging_epoch.end_offset >= 0 {
-            return Err(ClientError::Api(ErrorCode::OffsetOutOfRange.into()));
-        }
-
-        let records = response.records.take().unwrap_or_default();
-        let last_stable_offset = response.last_stable_offset;
-        if records.is_empty() {
-            let gap_end = self.skip_gap(connection, from, &response).await?;
-            let chunk = Chunk::new(self.partition.clone(), gap_end, records);
-            return Ok(Fetched { chunk, first_header: None, has_holes: true, last_stable_offset });
-        }
-
-        let BatchScan { first_header, last_header, has_holes } = scan_batches(&records, from);
-        if let Some(header) = last_header {
-            let written_in = header.partition_leader_epoch;
-            self.last_batch = Some(BatchEpochs { fetched_in: epoch, written_in });
-        }
-
-        // The chunk skips the records of aborted transactions.
-        let chunk = Chunk::new(self.partition.clone(), from, records)
-            .without(response.aborted_transactions);
-        let has_advanced = chunk.end()? > from;
-        if !has_advanced {
-            return Err(self.no_records_error(from));
-        }
-        Ok(Fetched { chunk, first_header, has_holes, last_stable_offset })
-    }
-
-    /// Returns the end of the gap at `from`, for a `response` without records. Fails unless the
-    /// leader confirms that there is a gap.
-    async fn skip_gap(
-        &mut self,
-        connection: &Connection,
-        from: Offset,
-        response: &PartitionData,
-    ) -> Result<Offset, ClientError> {
-        let end = response.last_stable_offset;
-        // `is_planted` switches on a deliberate bug, which the simulator must find.
-        let gap_end = if faults::is_planted("backup-skips-empty-answer") {
-            end
-        } else {
-            gap::next_offset(connection, self.partition, from..end, response).await?
-        };
-        if gap_end <= from {
-            return Err(self.no_records_error(from));
-        }
-
-        // The next fetch begins after the gap, so it cannot be checked against the last batch.
-        self.last_batch = None;
-        Ok(gap_end)
-    }
-
-    fn request(&self, from: Offset, bytes_max: i32, leader_epoch: LeaderEpoch) -> FetchRequest {
         // The log can only diverge after a change of leader.
-        let last_batch = self.last_batch.filter(|batch| batch.fetched_in < leader_epoch);
-        let (topic, mut partition) =
-            Target::from(self.partition).in_epoch(leader_epoch).read_from(from, bytes_max);
-        partition.last_fetched_epoch = last_batch.map_or(NONE, |batch| batch.written_in);
-        FetchRequest {
+        let last_batch = self.last_batch.filter(|batch| batch.fetched_in < epoch);
+        let (target, mut asked) =
+            Target::from(self.partition).in_epoch(epoch).read_from(from, bytes_max);
+        asked.last_fetched_epoch = last_batch.map_or(NONE, |batch| batch.written_in);
+        let options = FetchRequest {
             max_wait_ms: 500,
             min_bytes: 1,
             max_bytes: bytes_max,
             isolation_level: READ_COMMITTED,
-            ..fetch::request([(topic, partition)])
+            ..Default::default()
+        };
+        let read::Fetched { mut chunk, last_stable_offset, .. } =
+            read::once(connection, (target, asked), options).await?;
+
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
+        let is_empty = chunk.batches().is_empty();
+        if is_empty && faults::is_planted("backup-skips-empty-answer") {
+            chunk.position = last_stable_offset;
         }
+        if chunk.end()? <= from {
+            return Err(self.no_records_error(from));
+        }
+
+        let BatchScan { first_header, last_header, has_holes } =
+            scan_batches(chunk.batches(), from);
+        // A fetch that begins after a gap cannot be checked against the last batch.
+        self.last_batch = last_header.map(|header| BatchEpochs {
+            fetched_in: epoch,
+            written_in: header.partition_leader_epoch,
+        });
+        Ok(Fetched { chunk, first_header, has_holes: has_holes || is_empty, last_stable_offset })
     }
 
     /// The retriable error for a fetch that returned no records.

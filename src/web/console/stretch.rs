@@ -3,7 +3,7 @@
 //! Only a fetch for `read_committed` lists aborted transactions, and it ends at the first open one. So a stretch is
 //! fetched that way as far as possible, and the rest of it for `read_uncommitted`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use vltava_client::Cluster;
-use vltava_client::consumer::gap;
+use vltava_client::consumer::{Aborts, gap};
 use vltava_client::fetch::{self, Wanted};
 use vltava_client::partition::{NAMED_VERSION_MAX, Target};
 use vltava_protocol::error::ErrorCode;
@@ -139,29 +139,19 @@ impl Stretch {
     /// Keeps the records of a fetch response that `show` wants. Each is marked with the state of
     /// its transaction: `committed`, `aborted`, `undecided`, or null if it is in none.
     async fn take_response(&mut self, response: &PartitionData, show: &Show<'_>) {
-        let mut aborted: Vec<_> = response.aborted_transactions.iter().flatten().collect();
-        aborted.sort_by_key(|transaction| transaction.first_offset);
-        let mut aborted = aborted.into_iter().peekable();
-        // The producers whose current transaction is aborted. Their next marker ends it.
-        let mut aborting = BTreeSet::new();
+        let mut aborts = Aborts::new(response.aborted_transactions.as_deref());
         for batch in split(response.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
             if self.is_done() {
                 break;
             }
 
-            // As a `read_committed` consumer does, follow which producers are in an aborted
-            // transaction.
             let header = batch.header();
-            while let Some(transaction) =
-                aborted.next_if(|transaction| transaction.first_offset <= header.last_offset())
-            {
-                aborting.insert(transaction.producer_id);
-            }
+            let is_aborted = aborts.covers(header);
             if header.is_control() {
-                aborting.remove(&header.producer_id);
+                aborts.end(header.producer_id);
             }
             // Beyond the last stable offset, the outcome of a transaction is not known yet.
-            let state = match (self.is_stable, aborting.contains(&header.producer_id)) {
+            let state = match (self.is_stable, is_aborted) {
                 (false, _) => "undecided",
                 (true, true) => "aborted",
                 (true, false) => "committed",

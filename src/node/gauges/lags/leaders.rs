@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::memory::{Finding, Next, Record};
+use vltava_client::consumer::Aborts;
 use vltava_client::fetch;
 use vltava_client::offsets::{self, EARLIEST, LATEST};
 use vltava_client::partition::Target;
@@ -349,11 +350,7 @@ impl Step {
         let bytes = fetched.records.as_deref().unwrap_or_default();
         let Ok(Some(header)) = BatchHeader::parse(bytes) else { return Self::Unknown };
 
-        let is_aborted = header.is_transactional()
-            && fetched.aborted_transactions.iter().flatten().any(|transaction| {
-                transaction.producer_id == header.producer_id
-                    && transaction.first_offset < header.next_offset()
-            });
+        let is_aborted = Aborts::new(fetched.aborted_transactions.as_deref()).covers(&header);
         if header.is_control() || header.records_count == 0 || is_aborted {
             Self::SkipTo(header.next_offset())
         } else if header.max_timestamp >= 0 {

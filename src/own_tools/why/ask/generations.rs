@@ -9,7 +9,8 @@ use crate::why::group::{Client, Generation};
 use vltava_client::admin::groups::{Group, Member};
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{LATEST, list_offset};
-use vltava_client::{ClientError, Cluster, fetch};
+use vltava_client::read::{self, Stall};
+use vltava_client::{ClientError, Cluster};
 use vltava_operations::why::owner;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::java::partition_for;
@@ -56,8 +57,7 @@ pub(super) async fn read(
 
     let mut events = Vec::new();
     while next < end {
-        let bytes = fetch(cluster, &partition, next, FETCH_BYTES).await?;
-        let chunk = Chunk::new(partition.clone(), next, bytes);
+        let chunk = fetch(cluster, &partition, next, FETCH_BYTES).await?;
         let after = chunk.records(|_, record| {
             let key = record.key.map(Bytes::copy_from_slice).unwrap_or_default();
             let value = record.value.map(Bytes::copy_from_slice);
@@ -81,22 +81,21 @@ fn client(member: &Member) -> Client {
     Client { name: owner(&member.client_id, &member.host), ..Client::default() }
 }
 
-/// The batches from the one with `from` on, at least one.
+/// The batches from the one with `from` on, or an empty chunk at the end of a gap.
 pub(super) async fn fetch(
     cluster: &mut Cluster,
     place: &TopicPartition,
     from: Offset,
     bytes_max: i32,
-) -> Result<Bytes, ClientError> {
+) -> Result<Chunk, ClientError> {
     let wanted = cluster.target(place).read_from(from, bytes_max);
-    let request = FetchRequest { max_wait_ms: 500, ..fetch::request([wanted]) };
+    let options = FetchRequest { max_wait_ms: 500, ..Default::default() };
     let leader = cluster.leader(&place.topic, place.partition).unwrap_or(-1);
-    let fetched = fetch::send(&*cluster.node(leader).await?, &request)
-        .await?
-        .pop()
-        .ok_or_else(|| ClientError::Protocol("the response is empty".to_owned()))?;
-    ClientError::check(fetched.error_code, None)?;
-    Ok(fetched.records.unwrap_or_default())
+    let fetched = read::once(&*cluster.node(leader).await?, wanted, options).await?;
+    if fetched.stall == Some(Stall::Throttled) {
+        return Err(ClientError::Protocol("the response is empty".to_owned()));
+    }
+    Ok(fetched.chunk)
 }
 
 /// Decodes a record of `__consumer_offsets` into the change that it makes to `group`. Returns `None` for

@@ -226,8 +226,8 @@ async fn throttle(cluster: &mut Cluster, place: &TopicPartition, id: NodeId) -> 
 /// The age of a record by its batch; none if there is no such record yet, or it cannot be read.
 async fn age(cluster: &mut Cluster, place: &TopicPartition, offset: Offset) -> Option<Millis> {
     topics::refresh(cluster, [place]).await.ok()?;
-    let bytes = generations::fetch(cluster, place, offset, 1).await.ok()?;
-    let header = BatchHeader::parse(&bytes).ok()??;
+    let chunk = generations::fetch(cluster, place, offset, 1).await.ok()?;
+    let header = BatchHeader::parse(chunk.batches()).ok()??;
     if header.max_timestamp < 0 {
         return None;
     }
