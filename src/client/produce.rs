@@ -1,11 +1,13 @@
 //! Produce requests. [`send`] writes one batch, and is how brokers write to their internal topics. Nothing is retried
 //! here: only the caller knows whether a batch may be written twice.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
-use crate::ClientError;
-use crate::partition::{self, Broker, Target, missing};
-use vltava_protocol::types::{Offset, PartitionId, TopicId};
+use crate::partition::{self, Broker, NAMED_VERSION_MAX, Target, missing, no_leader};
+use crate::{ClientError, Cluster};
+use vltava_protocol::types::{NodeId, Offset, PartitionId, TopicId, TopicPartition, by_topic};
 use vltava_protocol::wire::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
@@ -13,11 +15,18 @@ use vltava_protocol::wire::messages::produce::{
 /// Builds the request that writes batches to partitions of one topic, with `acks=all`. The leader
 /// waits `timeout_ms` for its followers.
 pub fn request(
-    (topic, topic_id): (&str, TopicId),
+    topic: (&str, TopicId),
     batches: impl IntoIterator<Item = (PartitionId, Bytes)>,
     timeout_ms: i32,
 ) -> ProduceRequest {
-    let name = topic.into();
+    let topic_data = [topic_data(topic, batches)].into();
+    ProduceRequest { acks: -1, timeout_ms, topic_data, ..Default::default() }
+}
+
+fn topic_data(
+    (name, topic_id): (&str, TopicId),
+    batches: impl IntoIterator<Item = (PartitionId, Bytes)>,
+) -> TopicProduceData {
     let partition_data = batches
         .into_iter()
         .map(|(index, batch)| PartitionProduceData {
@@ -26,12 +35,11 @@ pub fn request(
             ..Default::default()
         })
         .collect();
-    let topic = TopicProduceData { name, topic_id, partition_data, ..Default::default() };
-    ProduceRequest { acks: -1, timeout_ms, topic_data: [topic].into(), ..Default::default() }
+    TopicProduceData { name: name.into(), topic_id, partition_data, ..Default::default() }
 }
 
 /// The last version in which `request` can be sent.
-pub fn version_max(request: &ProduceRequest) -> i16 {
+pub(crate) fn version_max(request: &ProduceRequest) -> i16 {
     partition::version_max(request.topic_data.iter().map(|topic| topic.topic_id))
 }
 
@@ -46,6 +54,62 @@ pub async fn send(
     let topics = leader.ask_up_to(&request, version_max(&request)).await?.responses;
     let answer = topics.into_iter().flat_map(|topic| topic.partition_responses).next();
     base_offset(&answer.ok_or_else(missing)?)
+}
+
+/// Sends one batch for each partition to its leader in the latest metadata, with `acks=all`. Returns
+/// the answer for each, or the error of its request.
+pub async fn send_to_leaders(
+    cluster: &mut Cluster,
+    batches: &BTreeMap<TopicPartition, Bytes>,
+    transactional_id: Option<&str>,
+    timeout_ms: i32,
+) -> BTreeMap<TopicPartition, Result<PartitionProduceResponse, ClientError>> {
+    let mut by_leader: BTreeMap<Option<NodeId>, Vec<_>> = BTreeMap::new();
+    for place in batches.keys() {
+        by_leader.entry(cluster.leader(&place.topic, place.partition)).or_default().push(place);
+    }
+
+    // Start all requests before waiting for any, so that the leaders work in parallel.
+    let mut started = Vec::new();
+    for (leader, places) in by_leader {
+        let data = places.iter().map(|&place| (place, (place.partition, batches[place].clone())));
+        let topics =
+            by_topic(data).into_iter().map(|(name, data)| topic_data((&name, TopicId::ZERO), data));
+        let request = ProduceRequest {
+            transactional_id: transactional_id.map(Into::into),
+            acks: -1,
+            timeout_ms,
+            topic_data: topics.collect(),
+            ..Default::default()
+        };
+        let starting = async {
+            let node = cluster.node(leader.ok_or_else(no_leader)?).await?;
+            let answer =
+                node.start(&request, node.version_up_to::<ProduceRequest>(NAMED_VERSION_MAX)?)?;
+            Ok::<_, ClientError>((node, answer))
+        };
+        started.push((places, starting.await));
+    }
+
+    let mut answers = BTreeMap::new();
+    for (places, started) in started {
+        let response = match started {
+            // The connection is only held, so that it stays open until the response has come.
+            Ok((_connection, answer)) => answer.wait().await,
+            Err(error) => Err(error),
+        };
+        let (topics, error) = match response {
+            Ok(response) => (response.responses, missing()),
+            Err(error) => (Default::default(), error),
+        };
+        answers.extend(places.into_iter().map(|place| (place.clone(), Err(error.clone()))));
+        for topic in topics {
+            for answer in topic.partition_responses {
+                answers.insert(TopicPartition::new(&*topic.name, answer.index), Ok(answer));
+            }
+        }
+    }
+    answers
 }
 
 /// The offset that a leader's `answer` gives to a batch, or its error.

@@ -10,19 +10,15 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use crate::cluster::CoordinatorKind;
+use crate::consumer::is_transient;
 use crate::idempotence::{Identity, stored_at};
-use crate::partition::{Broker, NAMED_VERSION_MAX, missing};
 use crate::{ClientError, Cluster, produce};
-use vltava_protocol::types::{NodeId, PartitionId, TopicPartition, by_topic};
+use vltava_protocol::types::{PartitionId, TopicPartition};
 use vltava_protocol::wire::compression::Compression;
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 use vltava_protocol::wire::messages::end_txn::EndTxnRequest;
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
-use vltava_protocol::wire::messages::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
 use vltava_protocol::wire::records::BatchBuilder;
-use vltava_runtime::together::together;
 
 const COORDINATOR: CoordinatorKind = CoordinatorKind::Transaction;
 const FEATURE: &str = "transaction.version";
@@ -172,7 +168,10 @@ impl Writer {
             }
 
             let id = &self.transactional_id;
-            self.cluster.retry(async |cluster| send(cluster, id, &mut unsent).await).await?;
+            // A leader that hangs is replaced in the end, and the sequences make a repetition harmless.
+            self.cluster
+                .retry_if(is_transient, async |cluster| send(cluster, id, &mut unsent).await)
+                .await?;
         }
     }
 
@@ -194,90 +193,24 @@ async fn send(
     transactional_id: &str,
     unsent: &mut BTreeMap<TopicPartition, Bytes>,
 ) -> Result<(), ClientError> {
-    let sent = send_to_leaders(cluster, transactional_id, unsent).await;
-    if sent.is_err() {
-        for partition in unsent.keys() {
-            cluster.forget_leader(partition);
-        }
+    for partition in unsent.keys() {
+        cluster.find_leader(partition).await.map_err(|error| naming(partition, error))?;
     }
-    // A leader that hangs is replaced in the end, and the sequences make a repetition harmless.
-    sent.map_err(|error| match error {
-        ClientError::Timeout(why) => std::io::Error::new(std::io::ErrorKind::TimedOut, why).into(),
-        other => other,
-    })
-}
-
-async fn send_to_leaders(
-    cluster: &mut Cluster,
-    transactional_id: &str,
-    unsent: &mut BTreeMap<TopicPartition, Bytes>,
-) -> Result<(), ClientError> {
-    let mut by_leader: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
-    for (partition, batch) in unsent.iter() {
-        let leader = cluster.find_leader(partition).await;
-        let leader = leader.map_err(|error| naming(partition, error))?;
-        by_leader.entry(leader).or_default().push((partition, batch));
-    }
-
-    let mut requests = Vec::new();
-    for (leader, batches) in by_leader {
-        requests.push((cluster.node(leader).await?, request(transactional_id, batches)));
-    }
-    let asking =
-        requests.iter().map(|(leader, request)| leader.ask_up_to(request, NAMED_VERSION_MAX));
 
     let mut errors = Vec::new();
-    for response in together(asking).await {
-        match response {
-            Ok(response) => errors.extend(remove_acknowledged(response, unsent)),
-            Err(error) => errors.push(error),
-        }
-    }
-    if unsent.is_empty() {
-        return Ok(());
-    }
-    // An error that no retry mends must not hide behind one that a retry does.
-    Err(errors.into_iter().min_by_key(ClientError::is_retriable).unwrap_or_else(missing))
-}
-
-fn request(transactional_id: &str, batches: Vec<(&TopicPartition, &Bytes)>) -> ProduceRequest {
-    let partitions = batches.into_iter().map(|(partition, batch)| {
-        let index = partition.partition;
-        (
-            partition,
-            PartitionProduceData { index, records: Some(batch.clone()), ..Default::default() },
-        )
-    });
-    let topics = by_topic(partitions).into_iter().map(|(name, partitions)| TopicProduceData {
-        name: name.into(),
-        partition_data: partitions.into_iter().collect(),
-        ..Default::default()
-    });
-    ProduceRequest {
-        transactional_id: Some(transactional_id.into()),
-        acks: -1,
-        timeout_ms: TIMEOUT_MS,
-        topic_data: topics.collect(),
-        ..Default::default()
-    }
-}
-
-/// Removes from `unsent` the batches that a `response` acknowledges. Returns the errors of the others.
-fn remove_acknowledged(
-    response: ProduceResponse,
-    unsent: &mut BTreeMap<TopicPartition, Bytes>,
-) -> Vec<ClientError> {
-    let mut errors = Vec::new();
-    for topic in response.responses {
-        for result in topic.partition_responses {
-            let partition = TopicPartition::new(&*topic.name, result.index);
-            match stored_at(produce::base_offset(&result)) {
-                Ok(_) => drop(unsent.remove(&partition)),
-                Err(error) => errors.push(naming(&partition, error)),
+    let answers =
+        produce::send_to_leaders(cluster, unsent, Some(transactional_id), TIMEOUT_MS).await;
+    for (partition, answer) in answers {
+        match stored_at(answer.and_then(|answer| produce::base_offset(&answer))) {
+            Ok(_) => drop(unsent.remove(&partition)),
+            Err(error) => {
+                cluster.forget_leader(&partition);
+                errors.push(naming(&partition, error));
             }
         }
     }
-    errors
+    // An error that no retry mends must not hide behind one that a retry does.
+    errors.into_iter().min_by_key(is_transient).map_or(Ok(()), Err)
 }
 
 /// Adds the name of its partition to a broker's error.

@@ -10,15 +10,14 @@ use std::time::Duration;
 use super::failure::{Failure, check};
 use vltava_client::consumer::is_transient;
 use vltava_client::idempotence::{Identity, stored_at};
-use vltava_client::partition::no_leader;
 use vltava_client::partitioner::partition_of;
 use vltava_client::{ClientError, Cluster, produce};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::random;
-use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicId, TopicPartition};
+use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::messages::produce::{
-    BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest,
+    BatchIndexAndErrorMessage, PartitionProduceResponse,
 };
 use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
 use vltava_runtime::pause::Pause;
@@ -293,54 +292,22 @@ async fn send_round(
     records: &[Outgoing],
     queues: &BTreeMap<PartitionId, PartitionQueue>,
 ) -> Vec<(PartitionId, Response)> {
-    let mut leaders = BTreeMap::<Option<NodeId>, Vec<_>>::new();
+    let mut batches = BTreeMap::new();
     for (&index, queue) in queues {
         if let Some(batch) = queue.first_batch(records) {
-            leaders.entry(cluster.leader(topic, index)).or_default().push((index, batch));
+            batches.insert(TopicPartition::new(topic, index), batch);
         }
     }
 
-    // Start all requests before waiting for any, so that the leaders work in parallel.
-    let mut started = Vec::new();
-    for (leader, data) in leaders {
-        let partitions: Vec<_> = data.iter().map(|(index, _)| *index).collect();
-        // Without a topic id, the request is sent in a version that names the topic.
-        let request = produce::request((topic, TopicId::ZERO), data, REPLICATION_MS);
-        let starting = async {
-            let node = cluster.node(leader.ok_or_else(no_leader)?).await?;
-            let version = node.version_up_to::<ProduceRequest>(produce::version_max(&request))?;
-            let answer = node.start(&request, version)?;
-            Ok::<_, ClientError>((node, answer))
-        };
-        started.push((partitions, starting.await));
-    }
-
-    let mut responses = Vec::new();
-    for (partitions, started) in started {
-        let answer = match started {
-            // The connection is only held, so that it stays open until the response has come.
-            Ok((_connection, answer)) => answer.wait().await,
-            Err(error) => Err(error),
-        };
-
-        // A partition without a response gets a network error, after which its batch is sent again.
-        let (answer, why) = match answer {
-            Ok(answer) => (answer.responses, "the response lacks the partition".to_owned()),
-            Err(error) => (Vec::new(), error.to_string()),
-        };
-        let mut answers: HashMap<_, _> = answer
-            .into_iter()
-            .flat_map(|topic| topic.partition_responses)
-            .map(|partition| (partition.index, partition))
-            .collect();
-        for partition in partitions {
-            let response = answers.remove(&partition).ok_or_else(|| {
-                ClientError::api(ErrorCode::NetworkException.code(), Some(why.clone()))
-            });
-            responses.push((partition, response));
-        }
-    }
-    responses
+    // A partition without a response gets a network error, after which its batch is sent again.
+    let unanswered = |error: ClientError| {
+        ClientError::api(ErrorCode::NetworkException.code(), Some(error.to_string()))
+    };
+    let answers = produce::send_to_leaders(cluster, &batches, None, REPLICATION_MS).await;
+    answers
+        .into_iter()
+        .map(|(place, answer)| (place.partition, answer.map_err(unanswered)))
+        .collect()
 }
 
 impl PartitionQueue {
