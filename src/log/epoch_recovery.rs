@@ -31,13 +31,13 @@ pub(super) fn read_epochs(
     Ok((epochs, false))
 }
 
-/// Returns the highest log start offset that the leader epochs or the checkpoint account for.
-/// Records that are missing below a higher start were not deleted on purpose.
+/// The offset at which the log should start at the latest, by its leader epochs and the checkpoint.
+/// If its first segment starts later, records were lost, not deleted. `Offset::MAX` if that is unknown.
 ///
-/// `epochs` and `are_stored` are the results of [`read_epochs`]. `Offset::MAX` accepts any start.
+/// `has_epoch_file` says that `epochs` come from an intact `leader-epoch-checkpoint`.
 pub(super) fn explained_start(
     epochs: &Epochs,
-    are_stored: bool,
+    has_epoch_file: bool,
     settings: &LogSettings,
     options: &OpenOptions,
 ) -> Offset {
@@ -47,11 +47,11 @@ pub(super) fn explained_start(
     }
     let Some(first) = epochs.earliest() else { return Offset::MAX };
 
-    match (are_stored, options.clean_shutdown) {
+    match (has_epoch_file, options.clean_shutdown) {
         (true, true) => first.start_offset,
         // DeleteRecords syncs only the checkpoint.
         (true, false) => first.start_offset.max(options.log_start_offset),
-        // A power failure may have torn the file just after retention has changed it.
+        // A power failure may have torn the epochs' file just after retention has changed it.
         (false, false) if settings.delete => Offset::MAX,
         (false, _) => options.log_start_offset,
     }

@@ -14,7 +14,7 @@ use crate::asking::{self, Wanted, check, first_batch};
 use crate::checking::{BatchComparison, compare_batches, is_copy, offset_after};
 use crate::copying::locate;
 use crate::fetching::Job;
-use crate::leading::Halt;
+use crate::leading::{Halt, LedPartition};
 use crate::machine;
 use crate::source::{self, Missing};
 use vltava_client::offsets::{EARLIEST, LATEST};
@@ -73,23 +73,12 @@ impl Pending {
         let mut header = None;
         let mut last = LastBatch::Same;
         if led.replica.view().await?.local_start_offset() < end.offset {
-            // Even with a limit of 0 bytes, the read returns one whole batch.
+            // This reads the batch with the last offset, or nothing if the log ends in a gap.
             let bytes = led.replica.read_bytes(end.offset - 1, 0).await?;
             header = first_batch(&bytes).map(|batch| *batch.header());
-
-            // A mirror that was behind for too long may have missed tombstones, so a new leader
-            // must know when it was last caught up. If the metadata does not say, the time of the
-            // last batch counts. A timestamp in the future, which a producer may have set, is
-            // ignored.
-            let written_at = header
-                .map(|header| header.max_timestamp)
-                .filter(|time| (0..=now).contains(time))
-                .unwrap_or(0);
-            led.progress.lock().caught_up.begin(led.stored.caught_up_at.unwrap_or(written_at));
-
-            // A log that ends in a gap has no batch to ask the source about. It counts as
-            // different, which leads to a closer comparison.
+            // Without a batch to ask the source about, the logs are compared more closely.
             last = if header.is_some() { LastBatch::Unanswered } else { LastBatch::Different };
+            recall_caught_up(led, header, now);
         }
 
         // A deliberate bug, which the simulator must find: the last batches are not compared.
@@ -286,6 +275,15 @@ async fn shared_by_epochs(
             Ok(machine::cut_point(&log.view().epochs(), log.log_end_offset(), source_epoch_end))
         })
         .await
+}
+
+/// Tells a new leader when its mirror was last caught up, because one that was behind for too long
+/// may have missed tombstones. If the metadata does not say, the time of the `last` batch counts,
+/// unless its producer has set one in the future.
+fn recall_caught_up(led: &LedPartition, last: Option<BatchHeader>, now: Millis) {
+    let written_at =
+        last.map(|header| header.max_timestamp).filter(|time| (0..=now).contains(time));
+    led.progress.lock().caught_up.begin(led.stored.caught_up_at.or(written_at).unwrap_or(0));
 }
 
 /// Notes whether the source's leader has an epoch below `epoch`, and if so returns for how long.

@@ -218,38 +218,37 @@ pub(super) fn live_names(image: &Image, link: &str) -> BTreeMap<String, String> 
 /// On a link with a prefix, refuses a second copy of a topic, an internal topic, and a topic whose
 /// records would go round in a circle under ever longer names.
 ///
-/// `local_names` lists the link's topics, by their names at the source. `upstream` is the
-/// source's own mirror state of the topic, if it has copied it from another cluster.
+/// `local_names` maps the source's name of each of the link's topics to its name here. `upstream`
+/// describes the source's topic, if that is itself a mirror of a third cluster.
 fn check_renaming(
     context: &Context,
     link: &Link,
-    name: &str,
+    local_name: &str,
     mirror: &Mirror,
     local_names: &BTreeMap<String, String>,
     upstream: Option<&Described>,
 ) -> Result<(), ApiError> {
-    let Some((prefix, theirs)) = link.prefix().zip(mirror.source_name.as_ref()) else {
+    let Some((prefix, source_name)) = link.prefix().zip(mirror.source_name.as_ref()) else {
         return Ok(());
     };
 
+    // The records have passed through this cluster if the source has copied them from here, or from
+    // a topic that got this link's prefix, such as `east.orders`.
     let is_from_here = |mirror: &Mirror| mirror.source_cluster == context.cluster_id;
-    let upstream = upstream
-        .map(|upstream| &upstream.mirror)
-        .filter(|upstream| upstream.phase != Phase::Stopped);
-    // An earlier name with this link's prefix shows that the records have passed through here.
+    let has_our_prefix =
+        |mirror: &Mirror| mirror.source_name.as_ref().is_some_and(|name| name.contains(prefix));
+    let mirror_at_source =
+        upstream.map(|topic| &topic.mirror).filter(|it| it.phase != Phase::Stopped);
     let is_circular = is_from_here(mirror)
-        || upstream.is_some_and(|upstream| {
-            is_from_here(upstream)
-                || upstream.source_name.as_ref().is_some_and(|earlier| earlier.contains(prefix))
-        });
+        || mirror_at_source.is_some_and(|it| is_from_here(it) || has_our_prefix(it));
 
-    let why = match local_names.get(theirs).filter(|other| *other != name) {
+    let why = match local_names.get(source_name).filter(|other| *other != local_name) {
         Some(other) => format!("is mirrored into '{other}': stop that first"),
-        None if is_topic_of_nodes(theirs) => "is internal".to_owned(),
+        None if is_topic_of_nodes(source_name) => "is internal".to_owned(),
         None if is_circular => "has its records from this cluster".to_owned(),
         None => return Ok(()),
     };
-    Err(refused(format!("The source's topic '{theirs}' {why}.")))
+    Err(refused(format!("The source's topic '{source_name}' {why}.")))
 }
 
 /// Whether the records of the topic `name` may have the schemas of `subject`.

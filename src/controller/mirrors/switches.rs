@@ -109,30 +109,28 @@ pub(crate) fn check_new_topic(image: &Image, name: &str) -> Result<(), ApiError>
     }
 }
 
-/// Returns the record that removes the fence of topic `id`, whose mirror starts, if it has a fence.
-///
-/// Fails while the switch that has set the fence can still be taken back. A start by a switch also
-/// fails unless the topic has the fence of that switch.
+/// Lets the topic `id` become a mirror, which takes no writes anyway: returns the record that removes
+/// its fence, if it has one. A fence names the switch that has blocked the topic's writes.
 pub(super) fn unfence_for_mirror(
     image: &Image,
     id: TopicId,
     resource: &AlterConfigsResource,
 ) -> Decided {
-    let fence = switches::fence_of(image, id);
-    let is_still_leaving = fence
+    let fencing_switch = switches::fence_of(image, id);
+    // That switch can still be taken back, and then this topic takes writes again.
+    let is_still_leaving = fencing_switch
         .as_ref()
-        .is_some_and(|fence| switches::in_stage(image, fence, &[Stage::Leaving]).is_some());
+        .is_some_and(|switch| switches::in_stage(image, switch, &[Stage::Leaving]).is_some());
     if is_still_leaving {
         return Err(wrong_stage());
     }
-    if entry_of(resource, SWITCH).is_some() && fence != Some(decode_entry(resource, SWITCH)?) {
+    // A switch may start only the mirrors of the topics that it has fenced itself.
+    let is_by_switch = entry_of(resource, SWITCH).is_some();
+    if is_by_switch && fencing_switch != Some(decode_entry(resource, SWITCH)?) {
         return Err(wrong_stage());
     }
 
-    if fence.is_none() {
-        return Ok(Vec::new());
-    }
-    Ok(vec![entry_record(fence_key(id), None)])
+    Ok(Vec::from_iter(fencing_switch.map(|_| entry_record(fence_key(id), None))))
 }
 
 /// Ends the mirroring of `topic` for the switch `id`, so that it takes writes after the end offsets

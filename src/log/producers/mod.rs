@@ -320,7 +320,8 @@ impl Producers {
         self.check_verification_guard(candidate, entry)?;
 
         // The next sequence number is not known for an unknown producer, nor after a restore, so
-        // any number is accepted. After a restore that does not hold for a batch that may overtake.
+        // any number is accepted. The exception is a batch that may overtake an earlier one, which
+        // was refused and will be sent again.
         let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
         let accepts_any_sequence = is_unknown || (predates_restore && !candidate.may_overtake);
         let verification = self.verifications.get(header.producer_id);
@@ -330,9 +331,8 @@ impl Producers {
             return Err(entry.refusal(error, candidate, predates_restore));
         }
 
-        // An unknown producer may begin with any sequence number, but not ahead of an earlier batch
-        // that was refused and may be sent again. `entry` is a copy, which an error discards.
-        if is_unknown && candidate.may_overtake && !self.has_no_missing_predecessor(header) {
+        // For an unknown producer, that exception is checked here. `entry` is a copy, which an error discards.
+        if is_unknown && candidate.may_overtake && self.may_lack_predecessor(header) {
             return Err(ErrorCode::UnknownProducerId.into());
         }
         Ok(())
@@ -359,11 +359,11 @@ impl Producers {
         self.get(header.producer_id)?.repeats_older(header)
     }
 
-    /// Whether no batch can be missing before this one of an unknown producer.
-    fn has_no_missing_predecessor(&self, header: &BatchHeader) -> bool {
-        header.base_sequence <= 0
-            || self.expired.get(&header.producer_id)
-                == Some(&(header.producer_epoch, header.base_sequence - 1))
+    /// Whether a batch can be missing before this one of an unknown producer.
+    fn may_lack_predecessor(&self, header: &BatchHeader) -> bool {
+        let last_before_expiry = self.expired.get(&header.producer_id);
+        header.base_sequence > 0
+            && last_before_expiry != Some(&(header.producer_epoch, header.base_sequence - 1))
     }
 
     /// Checks that the coordinator knows a transaction that begins here. A fenced producer gets another error later.

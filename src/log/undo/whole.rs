@@ -145,14 +145,14 @@ impl Log {
 }
 
 impl LogManager {
-    /// Keeps the log of a deleted topic for undo: writes its note, renames its directory to
-    /// `-delete`, and adds it to the node's list of kept folders. The log must not be open. Returns
-    /// the new path.
+    /// Keeps the whole log of the `deleted` topic for undo: writes a file that describes it (the
+    /// *note*), renames its directory to `-delete`, and adds it to the node's list of kept folders.
+    /// The log must not be open. Returns the new path.
     pub fn keep_deleted(
         &self,
         log_dir: usize,
         topic_partition: &TopicPartition,
-        whole: Whole,
+        deleted: Whole,
         now: Millis,
     ) -> Result<PathBuf, Error> {
         let files = &**self.files();
@@ -160,11 +160,11 @@ impl LogManager {
         // Write the note, with the log's checkpointed offsets. The note exists already if a crash
         // has come between its write and the rename below.
         let has_note =
-            whole_note(files, &dir)?.is_some_and(|(_, noted)| noted.topic_id == whole.topic_id);
+            whole_note(files, &dir)?.is_some_and(|(_, noted)| noted.topic_id == deleted.topic_id);
         if !has_note {
             let LogOffsets { recovery_point, log_start_offset, high_watermark } =
                 self.offsets_at_rest(log_dir, topic_partition);
-            let cause = Cause::Topic(Whole { recovery_point, high_watermark, ..whole });
+            let cause = Cause::Topic(Whole { recovery_point, high_watermark, ..deleted });
             let note = UndoManifest {
                 topic: topic_partition.topic.clone(),
                 partition: topic_partition.partition,

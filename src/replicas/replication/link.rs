@@ -397,7 +397,7 @@ impl Link {
         now: Millis,
     ) -> bool {
         let asked_at = self.asked_at;
-        // In a stream, the next request becomes the one to wait for. Otherwise none is pending.
+        // If several fetches are under way (a stream), the next one becomes the one to wait for.
         let next_request = self.later_requests.pop_front();
         self.asked_at = next_request.as_ref().map(|(_, sent_at)| *sent_at);
         self.pending = next_request.map(|(response, _)| response);
@@ -411,30 +411,34 @@ impl Link {
                 self.failed(&error.to_string());
             }
             Step::Answered(Ok(response)) => {
-                self.abandoned_requests = 0;
                 if let Some(asked_at) = asked_at {
                     self.pace.answered(now - asked_at);
                 }
-                // A check may name no partition, and then gets no session.
-                let is_check = self.check == Check::Sent;
-                self.lacks_session =
-                    !is_check && response.error_code == 0 && response.session_id == 0;
-                let answered = machine.answered(response, now);
-                if is_check {
-                    self.check = if answered.is_ok() { Check::Passed } else { Check::Due };
-                }
-                self.end_unfit_stream(machine, now);
-                match answered {
-                    Ok(()) => self.failures = 0,
-                    // The first error usually means that the fetch session is gone. The next
-                    // request begins another, without a backoff.
-                    Err(_) if self.failures == 0 => self.failures = 1,
-                    Err(code) => self.failed(code.name()),
-                }
+                self.take_response(response, machine, now);
                 return true;
             }
         }
         false
+    }
+
+    fn take_response(&mut self, response: FetchResponse, machine: &mut Machine, now: Millis) {
+        self.abandoned_requests = 0;
+        // A check only tests that the leader answers this link. It can be without partitions, and
+        // then rightly gets no fetch session.
+        let is_check = self.check == Check::Sent;
+        self.lacks_session = !is_check && response.error_code == 0 && response.session_id == 0;
+        let answered = machine.answered(response, now);
+        if is_check {
+            self.check = if answered.is_ok() { Check::Passed } else { Check::Due };
+        }
+        self.end_unfit_stream(machine, now);
+        match answered {
+            Ok(()) => self.failures = 0,
+            // The first error usually means that the fetch session is gone. The next request begins
+            // another, without a backoff.
+            Err(_) if self.failures == 0 => self.failures = 1,
+            Err(code) => self.failed(code.name()),
+        }
     }
 }
 

@@ -246,7 +246,7 @@ fn apply_limits(context: &Context, image: &Image, mut limits: Vec<Tenant>) {
             continue;
         }
 
-        // A full tenant may still write to free space: a tenth of its limit, and at least 1 MiB.
+        // In order to free space, a full tenant may still write a tenth of its limit, or at least 1 MiB.
         new_allowances.insert(tenant.prefix.clone(), (limit / 10).max(1 << 20));
         for (replica, registration) in replicas {
             if full_brokers.iter().any(|broker| registration.is_replica(*broker)) {
@@ -257,8 +257,10 @@ fn apply_limits(context: &Context, image: &Image, mut limits: Vec<Tenant>) {
 
     // A tenant that was full already keeps what is left of its allowance.
     let mut allowances = state.full.lock();
-    allowances.retain(|prefix, _| new_allowances.remove(prefix).is_some());
-    allowances.extend(new_allowances);
+    allowances.retain(|prefix, _| new_allowances.contains_key(prefix));
+    for (prefix, allowance) in new_allowances {
+        allowances.entry(prefix).or_insert(allowance);
+    }
     drop(allowances);
 
     // Set the flag on the replicas that must refuse now, and clear it on those that did before.

@@ -718,7 +718,7 @@ impl Connection {
             return Ok(false);
         }
 
-        // A large read takes long, so other threads are woken for their work first.
+        // A large read takes long, so first wake the threads that this one has sent messages to.
         before_copying(room);
         let read =
             self.input.poll_read(&mut self.stream, &mut self.share, cx).map_err(Closed::Io)?;
@@ -729,6 +729,7 @@ impl Connection {
             }
             Poll::Ready(0) => Err(Closed::ByPeer),
             Poll::Ready(_) => {
+                // `moment` caches a reading of the clock, which is outdated after the read.
                 moment.forget();
                 self.last_active = moment.now();
                 self.ready_since = self.last_active;

@@ -107,10 +107,10 @@ struct Change {
 struct Leader {
     /// The width that the traffic asks for.
     wanted: usize,
-    /// When more than half of that width was last needed.
-    needed_at: Millis,
+    /// Since when at most half of that width has been needed.
+    window_start: Millis,
     /// The greatest width that was needed since then.
-    needed_since: usize,
+    peak_needed: usize,
     /// The width must not grow before this time.
     refused_until: Millis,
     change: Option<Change>,
@@ -119,13 +119,13 @@ struct Leader {
 impl Leader {
     /// A leader that has not sent anything yet.
     const fn new(now: Millis) -> Self {
-        Self { wanted: 1, needed_at: now, needed_since: 1, refused_until: now, change: None }
+        Self { wanted: 1, window_start: now, peak_needed: 1, refused_until: now, change: None }
     }
 
     /// Begins to watch anew whether fewer fetchers are enough.
-    const fn watch_from(&mut self, now: Millis) {
-        self.needed_at = now;
-        self.needed_since = 1;
+    const fn begin_window(&mut self, now: Millis) {
+        self.window_start = now;
+        self.peak_needed = 1;
     }
 
     /// Goes back to `width` fetchers, and stays there for a while.
@@ -144,11 +144,12 @@ pub(in crate::replication) struct Widths {
 }
 
 impl Widths {
-    /// Takes the `traffic` that came from `leader` in the last `period_ms`. Returns whether another
-    /// width is wanted now.
+    /// Takes the `traffic` that came from the leader `id` in the last `period_ms`. Returns whether that changes
+    /// its wanted *width*, the number of its fetchers. The width grows at once, is halved if the leader
+    /// refuses a fetcher, and shrinks after `NARROW_AFTER_MS` in which fewer were enough.
     pub(in crate::replication) fn measure(
         &mut self,
-        leader: NodeId,
+        id: NodeId,
         traffic: Traffic,
         period_ms: Millis,
         limits: Limits,
@@ -156,24 +157,24 @@ impl Widths {
     ) -> bool {
         // A leader has about as many followers as this broker has leaders.
         let width_max = limits.width_max(self.leaders.len());
-        let Some(leader) = self.leaders.get_mut(&leader) else { return false };
+        let Some(leader) = self.leaders.get_mut(&id) else { return false };
         let before = leader.wanted;
         let needed = traffic.width(period_ms).min(width_max);
 
         if needed >= before {
-            leader.watch_from(now);
+            leader.begin_window(now);
         } else {
-            leader.needed_since = leader.needed_since.max(needed);
+            leader.peak_needed = leader.peak_needed.max(needed);
         }
 
         if traffic.is_refused {
             leader.hold_at(before / 2, now);
         } else if needed > before && now >= leader.refused_until {
             leader.wanted = needed;
-        } else if before > width_max || now - leader.needed_at >= NARROW_AFTER_MS {
+        } else if before > width_max || now - leader.window_start >= NARROW_AFTER_MS {
             // After a refusal the width may be below what was needed, and must not grow here.
-            leader.wanted = leader.needed_since.min(before).min(width_max);
-            leader.watch_from(now);
+            leader.wanted = leader.peak_needed.min(before).min(width_max);
+            leader.begin_window(now);
         }
         leader.wanted != before
     }
