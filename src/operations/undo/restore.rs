@@ -208,8 +208,8 @@ impl Plan {
         self.lines.push(match since {
             None => format!("Create topic {name} with its settings, and {records} in {partitions} at their offsets."),
             Some(_) => format!(
-                "Create topic {name} without a limit of retention, with the {records} that {} has lost in {partitions}, \
-                 at their offsets. Some of the next records may follow them.",
+                "Create topic {name} with the {records} that {} has lost in {partitions}, at their offsets. \
+                 It has no limit of retention, and may also get a few later records that were not deleted.",
                 topic.name
             ),
         });

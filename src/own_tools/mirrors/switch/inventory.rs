@@ -37,9 +37,9 @@ const ITEMS: &[Item] = &[
     Item {
         what: "Settings of topics",
         fate: "Those that [a link copies](mirror-sync.md#topics-and-their-settings) are carried \
-               over. Each other setting that clients feel is a difference if it differs, and a \
-               missing part of a mask is an obstacle. So is a key in only one cluster, unless the \
-               other has `encryption.key=none`.",
+               over. Any other that affects clients is a difference unless both clusters have the \
+               same value. A missing part of a mask is an obstacle. So is a key in only one \
+               cluster, unless the other has `encryption.key=none`.",
         stored_as: "Config TOPIC vltava.topic: sync:settings sync:topics",
         changed_by: "AlterConfigs IncrementalAlterConfigs",
     },
@@ -118,8 +118,8 @@ const ITEMS: &[Item] = &[
     },
     Item {
         what: "Settings of brokers, tenants and rules for topics",
-        fate: "Each that clients feel is a difference if it differs. The others, and the levels of \
-               loggers, belong to one cluster.",
+        fate: "Each that affects clients is a difference unless both clusters have the same value. \
+               The others, and the levels of loggers, belong to one cluster.",
         stored_as: "BROKER BROKER_LOGGER",
         changed_by: "",
     },
@@ -131,7 +131,7 @@ const ITEMS: &[Item] = &[
     },
     Item {
         what: "Feature levels",
-        fate: "Each that clients feel is a difference if it differs.",
+        fate: "Each that affects clients is a difference unless both clusters have the same level.",
         stored_as: "FeatureLevel",
         changed_by: "UpdateFeatures",
     },
