@@ -67,7 +67,9 @@ pub(super) fn with_copies(
     extended
 }
 
-/// Removes the duplicates of the deleted topic `id`, and remembers its mask.
+/// What the deletion of the topic `id` changes among the settings of all brokers: the copies of its
+/// Vltava-only settings go, and its mask (which fields readers must not see) is remembered. A change
+/// with the value `None` deletes the setting.
 fn changes_for_removal(image: &Image, id: TopicId) -> Vec<Change> {
     let mut changes: Vec<Change> = own_keys(ResourceType::TOPIC)
         .chain([FORMER_ENCRYPTION_KEY])
@@ -87,6 +89,8 @@ fn changes_for_removal(image: &Image, id: TopicId) -> Vec<Change> {
             let value = mask.and_then(|settings| settings.get(key)).cloned();
             changes.push((own_settings::former_mask_name(key, name), value));
         }
+        // If its record keys were shown as pseudonyms, the next topic must not show them in clear.
+        // The setting has one tag at most.
         let key_tag = mask.and_then(|settings| masks::listed(settings, masks::KEY_TAG).pop());
         let hidden_keys = own_settings::former_mask_name(own_settings::HIDDEN_KEYS, name);
         changes.push((hidden_keys, key_tag.map(str::to_owned)));

@@ -115,8 +115,7 @@ async fn try_alter(
         let action = first_topic.and_then(|resource| entry_of(resource, ACTION));
         let is_start = action == Some("start");
         let is_recovery = action == Some("recover");
-        // Only a request that a broker has forwarded in an envelope has `misdirected` set.
-        let is_forwarded = call.session.misdirected.is_some();
+        let is_forwarded = call.session.is_forwarded();
         if is_start && call.session.kind == ListenerKind::Broker {
             *resources = Box::pin(plan_starts(&call.context, resources, refused)).await?;
         } else if is_start && !is_forwarded {

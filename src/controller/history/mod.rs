@@ -101,11 +101,11 @@ impl Machine {
         let is_fenced = change.fenced > 0;
         let is_unfenced = change.fenced < 0;
         let (what, why) = if is_fenced && wants_shut_down {
-            // The broker is fenced at the end of a controlled shutdown, whose beginning has an
-            // event already.
             if self.broker(id)?.in_controlled_shutdown {
+                // This is the end of a shutdown, whose beginning has an event already.
                 return None;
             }
+            // A broker that leads nothing is fenced at once, so this is the beginning too.
             ("began a controlled shutdown", None)
         } else if is_fenced {
             let why = if request.is_some() {

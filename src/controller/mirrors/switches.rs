@@ -133,6 +133,27 @@ pub(super) fn unfence_for_mirror(
     Ok(Vec::from_iter(fencing_switch.map(|_| entry_record(fence_key(id), None))))
 }
 
+/// Whether a topic is still the one that the cluster `peer` has failed over from, as `request`
+/// describes it. It may meanwhile have been mirrored back from there, or been created again.
+fn is_former_source(
+    image: &Image,
+    name: &str,
+    topic_id: TopicId,
+    peer: &str,
+    request: &AlterConfigsResource,
+) -> Result<bool, ApiError> {
+    // The generation counts the starts of mirrors in both directions.
+    let generation = parse_entry(request, "generation")?;
+    let is_mirrored_back = mirrors::mirror_of(image, topic_id)
+        .is_some_and(|mirror| mirror.source_cluster == peer && mirror.generation > generation);
+
+    // A topic that `vltava undo` has brought back is the same topic under a new id.
+    let source_id = parse_entry(request, "topic.id")?;
+    let is_same_topic =
+        topic_id == source_id || undo::former_ids(image, name, topic_id).contains(&source_id);
+    Ok(is_same_topic && !is_mirrored_back && !mirrors::is_mirrored(image, name))
+}
+
 /// Ends the mirroring of `topic` for the switch `id`, so that it takes writes after the end offsets
 /// in the request. The topic keeps the state of its producers.
 fn open_for_writes(
@@ -298,7 +319,7 @@ impl Machine {
         // Each fence names its switch by a serial number, so a fence that is left shows an
         // unfinished switch. Serial 0 marks the fence of a failover, which does not count.
         if switches::under_way(image).is_some()
-            || switches::fences(image).any(|(_, fence)| fence.serial > 0)
+            || switches::fences(image).any(|(_, fence)| !fence.is_failover())
         {
             return Err(policy_violation(
                 "Another switch is not finished. Finish it, or take it back.".to_owned(),
@@ -324,32 +345,21 @@ impl Machine {
         if existing_fence.as_ref() == Some(&id) {
             return Ok(Vec::new());
         }
-        // The serial number 0 stands for a failover, and any higher one names a switch.
-        let is_for_switch = id.serial > 0;
-        if is_for_switch {
+        if id.is_failover() {
+            // The other cluster has failed over, and now fences its former source, this topic. All
+            // nodes must support fences. A request that comes too late does nothing.
+            self.check_nodes()?;
+            if !is_former_source(image, name, topic.id, &id.peer, resource)? {
+                return Ok(Vec::new());
+            }
+        } else {
             // A switch fences topics only in this stage.
             switches::in_stage(image, &id, &[Stage::Leaving]).ok_or_else(wrong_stage)?;
+            // Such a topic is read-only in the other cluster, so it would take writes nowhere.
             if existing_fence.is_some() || mirrors::is_mirrored(image, name) {
                 return Err(policy_violation(format!(
                     "Topic '{name}' takes no writes in this cluster either."
                 )));
-            }
-        } else {
-            // The other cluster has failed over, and now fences its former source, this topic. All
-            // nodes must support fences. The request may be late: the topic may meanwhile have been
-            // mirrored back from the other cluster, or created again. Then it does nothing.
-            self.check_nodes()?;
-            let generation = parse_entry(resource, "generation")?;
-            // The generation counts the starts of mirrors in both directions.
-            let is_mirrored_back = mirrors::mirror_of(image, topic.id).is_some_and(|mirror| {
-                mirror.source_cluster == id.peer && mirror.generation > generation
-            });
-            // A topic that `vltava undo` has brought back is the same topic under a new id.
-            let source_id = parse_entry(resource, "topic.id")?;
-            let is_source = topic.id == source_id
-                || undo::former_ids(image, name, topic.id).contains(&source_id);
-            if is_mirrored_back || mirrors::is_mirrored(image, name) || !is_source {
-                return Ok(Vec::new());
             }
         }
         Ok(vec![entry_record(fence_key(topic.id), Some(encode(&id)))])

@@ -151,7 +151,11 @@ impl LogManager {
     }
 }
 
-/// Gives the first of `folders` all that its act needs from the others and from the `log` in `dir`.
+/// Prepares an undo folder to stay behind when its replica leaves the disk.
+///
+/// `folders` are that folder and all later ones. It keeps the records of one deletion, but some of
+/// them may lie in segments of the later folders, or of the `log` in `dir`. This links those
+/// segments into it, and writes into its note which offsets it can restore by itself.
 fn make_self_contained(
     files: &dyn Files,
     dir: &Path,
@@ -159,15 +163,17 @@ fn make_self_contained(
     log: LeavingLog,
 ) -> Result<(), Error> {
     let Some(Folder { path, note: Some(note), .. }) = folders.first() else { return Ok(()) };
-    // A deletion with an end has moved the start, even if the checkpoint does not show that.
-    let is_request = matches!(note.cause, Cause::Records(_));
-    let start = if is_request { log.start.max(note.end) } else { log.start };
+    // DeleteRecords has moved the log's start to the note's end, even if no checkpoint has that yet.
+    let is_delete_records = matches!(note.cause, Cause::Records(_));
+    let start = if is_delete_records { log.start.max(note.end) } else { log.start };
     let prefix = DeletedPrefix::find(files, dir, folders, start)?;
 
+    // Records below `kept_from` were given up for room. A restore reads from all the folders, so the
+    // highest of their values counts.
     let mut kept_from = folders.iter().filter_map(Folder::kept_from).max();
     if let Err(error) = link_segments(files, &prefix, path, log) {
         tracing::warn!(folder = %path.display(), %error, "removing deleted records for good: their replica leaves this disk, and they cannot stay");
-        // With `kept_from` at the end of the deleted range, no record counts as kept.
+        // `taken_to` is the end of the deleted range, so no record counts as kept.
         kept_from = Some(prefix.taken_to);
         for entry in files.list(path)?.iter().filter(|entry| entry.name != NOTE) {
             files.remove(&path.join(&entry.name))?;

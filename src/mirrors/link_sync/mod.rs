@@ -68,9 +68,9 @@ use vltava_requests::api::masks::Doubts;
 const PART_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a failover waits for the source, and for this cluster's coordinators.
 const FAIL_OVER_MAX: Duration = Duration::from_secs(5);
-/// After this long without contact, a source gets only [`GREETING_MAX`] to accept a connection during a failover.
+/// After this long without contact, a source gets only [`SILENT_CONNECT_MAX`] to connect during a failover.
 const SILENT_MS: Millis = 3_000;
-const GREETING_MAX: Duration = Duration::from_secs(1);
+const SILENT_CONNECT_MAX: Duration = Duration::from_secs(1);
 /// The interval between checks whether a sync round is due.
 const TICK: Duration = Duration::from_secs(1);
 /// The pause after a failure to fetch the schemas that readers wait for. Regular rounds go on
@@ -460,8 +460,9 @@ impl<'a> LinkSync<'a> {
     ) -> Result<Cluster, String> {
         let settings = source::settings(self.context, self.link).await?;
         if occasion == RoundReason::FailOver {
-            // Tries the source even if it has been silent: the topics may have been paused, or have other leaders.
-            let limit = if self.is_silent(topics) { GREETING_MAX } else { FAIL_OVER_MAX };
+            // A source that has been silent gets less time. It is still tried, since the silence may
+            // only mean that the topics are paused, or have other leaders.
+            let limit = if self.is_silent(topics) { SILENT_CONNECT_MAX } else { FAIL_OVER_MAX };
             let connecting = Box::pin(source::connect_to_any(self.link, settings));
             return timeout_at(Instant::now() + limit, connecting)
                 .await

@@ -135,10 +135,12 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
                 }
             };
 
+            // The topic's other settings are still copied.
             if let Some(why) = rules.refused(&theirs) {
                 round.fail(name, format!("This cluster rejects a setting of the source: {why}"));
             }
-            // Holds up a graceful stop that would lose fields which the source hides from the link.
+            // If the source masks fields for the link's user, the copy lacks them. A graceful stop
+            // must then wait until the operator has agreed to that.
             Box::pin(masks::check_consent(round, mirror.name_at_source(name), &theirs)).await;
 
             let ours = image.configs.topic(name).map(|ours| &**ours);

@@ -108,7 +108,7 @@ impl Sides {
         let switches = self.at_source().into_iter().chain(self.at_destination());
         let mut fences = self.destination.topics.values().flat_map(|topic| &topic.fence);
         let is_any_under_way = switches.clone().any(|switch| switch.stage.is_under_way());
-        if is_any_under_way || fences.any(|fence| fence.serial > 0) {
+        if is_any_under_way || fences.any(|fence| !fence.is_failover()) {
             return SwitchStatus::Opposed;
         }
 

@@ -122,6 +122,11 @@ pub struct SwitchId {
 const LAST_ROUND_CLIENT: &str = "mirror:last-round:";
 
 impl SwitchId {
+    /// Whether this names a failover, and not a switch that both clusters have agreed on.
+    pub const fn is_failover(&self) -> bool {
+        self.serial <= 0
+    }
+
     /// The client id with which the destination, `peer`, reads the source for the last time before
     /// this switch. It tells the source's brokers which metadata they must have.
     pub fn last_round_client(&self) -> String {

@@ -155,14 +155,16 @@ impl Compaction {
             .replica
             .with_log(|log| Ok::<_, Error>((log.prepare_cleaning()?, log.truncations())))
             .await??;
+        // A diskless topic's log must first get its batches from the object store.
         self.inline_references().await?;
 
-        let damaged_at = basis.damaged_at();
+        // The compaction fills this slot if it meets a damaged batch.
+        let damage_slot = basis.damaged_at();
         let result = self.compact(basis, truncations, now, stamp).await;
 
         // Report damage, because no consumer may ever read it and the log would grow for ever. But only if another
         // replica can supply the records: otherwise the leader would resign after each compaction attempt.
-        if let (Err(EarlyEnd::Failed(error)), Some(offset)) = (&result, damaged_at.get())
+        if let (Err(EarlyEnd::Failed(error)), Some(offset)) = (&result, damage_slot.get())
             && self.replica.redundancy().may_recopy
             // A truncation during the compaction looks like damage.
             && self.replica.with_log(|log| log.truncations()).await == Ok(truncations)

@@ -289,18 +289,20 @@ impl Machine {
         }
         if !self.leads() {
             let is_idle = self.proposed.is_none() && self.begun.is_none();
-            return assert!(is_idle, "a replica that does not lead has a leader's state: {self:?}");
+            return assert!(is_idle, "only a leader may have a leader's state: {self:?}");
         }
-        let leaders = self.isr.iter().filter(|id| self.follower(**id).is_none()).count();
+        // Each replica but the leader is listed as a follower.
+        let is_leader = |id| self.follower(id).is_none();
+        let leaders = self.isr.iter().filter(|id| is_leader(**id)).count();
         assert_eq!(leaders, 1, "the in-sync set must have the leader, and only replicas: {self:?}");
         if let Some(proposed) = &self.proposed {
             assert!(
                 proposed.is_sorted_by(|first, next| first.0 < next.0),
-                "a replica is proposed twice"
+                "a proposed in-sync set must be sorted, and have each replica once"
             );
             assert!(
-                proposed.iter().any(|(id, _)| self.follower(*id).is_none()),
-                "the leader proposes to leave"
+                proposed.iter().any(|(id, _)| is_leader(*id)),
+                "a proposed in-sync set must have the leader"
             );
         }
     }

@@ -24,6 +24,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// Shrinks the first segments of the logs on full disks, for as long as the node runs.
 pub(super) async fn run(spec: CleanerSpec) {
+    // When each log was last rewritten, or failed to be. Either costs disk I/O, so the next try
+    // waits, unless more records are deleted meanwhile: hence the log start offset in the key.
     let mut attempts: HashMap<(TopicIdPartition, Offset), Instant> = HashMap::new();
     loop {
         tokio::time::sleep(ROOM_EVERY).await;
@@ -38,8 +40,8 @@ pub(super) async fn run(spec: CleanerSpec) {
                 continue;
             }
             match shrink(&spec, &replica).await {
-                Ok(false) => continue,
-                Ok(true) => {}
+                Ok(Shrinking::Skipped) => continue,
+                Ok(Shrinking::Done) => {}
                 Err(error) => {
                     tracing::warn!(partition = %replica.name, %error, "cannot free the room of deleted records; will retry");
                 }
@@ -60,9 +62,18 @@ fn may_shrink(spec: &CleanerSpec, replica: &Replica) -> bool {
         && spec.may_rewrite(replica)
 }
 
-/// Rewrites the replica's first segment. Returns `false` if that is not worth it, or does not fit.
-async fn shrink(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<bool, Error> {
-    let Some(guard) = CompactionGuard::if_free(&spec.state, replica.id) else { return Ok(false) };
+/// How an attempt to shrink a segment has ended.
+enum Shrinking {
+    Done,
+    /// The log is being compacted, or the rewrite would free too little, or does not fit.
+    Skipped,
+}
+
+/// Rewrites the replica's first segment without its deleted records.
+async fn shrink(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<Shrinking, Error> {
+    let Some(guard) = CompactionGuard::if_free(&spec.state, replica.id) else {
+        return Ok(Shrinking::Skipped);
+    };
     let logs = spec.logs.clone();
     let log_dir = replica.log_dir();
     let now = spec.clock.now();
@@ -70,7 +81,7 @@ async fn shrink(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<bool, Erro
         log.prepare_shrinking(logs.dirs()[log_dir].room().spare_bytes(), now)
     };
     if !replica.with_log_blocking(prepare).await?? {
-        return Ok(false);
+        return Ok(Shrinking::Skipped);
     }
 
     // After a crash, a log without its start would seem to have lost the records.
@@ -81,5 +92,5 @@ async fn shrink(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<bool, Erro
     Compaction { spec: spec.clone(), replica: replica.clone(), candidate, wanted, guard }
         .rewrite_segment(shrink_first_segment)
         .await?;
-    Ok(true)
+    Ok(Shrinking::Done)
 }

@@ -400,8 +400,8 @@ impl Machine {
     }
 
     /// Builds the session part of the next fetch request: all partitions for a full request,
-    /// otherwise those that have changed. Outside a stream, a partition that is not ready is left
-    /// out of the session.
+    /// otherwise those that have changed. A partition that is not ready is left out of the session,
+    /// unless the fetcher streams: then it sends requests without waiting for the last response.
     pub(crate) fn request(&mut self) -> Outline {
         self.assert_invariants();
         self.stop_awaiting_busy_partitions();
@@ -437,8 +437,7 @@ impl Machine {
                     .map(Partition::asked),
             )
         }));
-        // Only a stream advances its session now, since its next request does not wait for the response.
-        self.stream_requested();
+        self.advance_session_if_streaming();
         outline
     }
 

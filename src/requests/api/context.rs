@@ -218,7 +218,7 @@ impl Mute {
 
 impl Session {
     /// Whether this is the session of a request that a broker has forwarded in an Envelope.
-    pub(crate) const fn is_forwarded(&self) -> bool {
+    pub const fn is_forwarded(&self) -> bool {
         self.misdirected.is_some()
     }
 
@@ -361,7 +361,7 @@ impl Call {
             mutations: None,
             misdirected: self.session.misdirected.clone(),
             is_direct: self.session.kind == ListenerKind::Controller
-                && self.session.misdirected.is_none(),
+                && !self.session.is_forwarded(),
             rights: Default::default(),
         }
     }

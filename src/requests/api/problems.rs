@@ -204,7 +204,7 @@ fn fenced_writes_problem(context: &Context) -> Option<Problem> {
     let mut topics = Vec::new();
     for (topic, fence) in switches::fences(&image) {
         // The serial number 0 marks the fence of a failover, where every refusal counts.
-        let tolerated_ms = if fence.serial == 0 { 0 } else { SWITCH_REFUSALS_MAX_MS };
+        let tolerated_ms = if fence.is_failover() { 0 } else { SWITCH_REFUSALS_MAX_MS };
         let refuses_producers = topic
             .registrations()
             .filter_map(|(id, _)| context.partitions.get(&id))

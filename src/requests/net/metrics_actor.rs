@@ -169,6 +169,7 @@ impl Service for Endpoint {
 /// Answers one HTTP request. Health checks are answered at once, and all other requests wait for a
 /// turn.
 async fn reply(head: Head, spec: &MetricsSpec, scrapers: &Scrapers) -> Reply {
+    // Prometheus says how long it will wait. It gets that long, and `SEND_TIMEOUT` at least.
     let time_limit = scrape_timeout(&head).unwrap_or_default();
     let deadline = Instant::now() + time_limit.max(SEND_TIMEOUT);
 
@@ -176,11 +177,11 @@ async fn reply(head: Head, spec: &MetricsSpec, scrapers: &Scrapers) -> Reply {
         if matches!(&*head.path, "/healthz" | "/readyz") {
             return Some(respond(&head, spec).await);
         }
-        let place = scrapers.present.clone().try_acquire_owned().ok()?;
-        let turn = scrapers.served.clone().acquire_owned().await.ok()?;
+        let queue_slot = scrapers.present.clone().try_acquire_owned().ok()?;
+        let serving_slot = scrapers.served.clone().acquire_owned().await.ok()?;
         let answer = respond(&head, spec).await;
         // The permits are held until the body has been sent.
-        Some(Answer { body: answer.body.holding((place, turn)), ..answer })
+        Some(Answer { body: answer.body.holding((queue_slot, serving_slot)), ..answer })
     };
     let answer = timeout_at(deadline, answering).await.ok().flatten();
 

@@ -21,9 +21,10 @@ pub(crate) struct Limits {
     pub(crate) lag: (Millis, i64),
 }
 
-/// How many of the first segments are due. `age_ms` gives the age of a segment's newest record by its index, and may
-/// need the disk.
+/// How many of the first segments are due for upload. `age_ms` gives the age of a segment's newest record by its
+/// index, and may need the disk.
 pub(crate) fn due(closed: &[Closed], limits: Limits, age_ms: impl Fn(usize) -> Millis) -> usize {
+    // A negative lag is never reached.
     let (lag_ms, lag_bytes) = limits.lag;
     let mut newer_bytes =
         limits.active_bytes + closed.iter().map(|segment| segment.size).sum::<u64>();
@@ -33,12 +34,19 @@ pub(crate) fn due(closed: &[Closed], limits: Limits, age_ms: impl Fn(usize) -> M
         if segment.end > limits.last_stable_offset {
             return index;
         }
-        if u64::try_from(lag_bytes).is_ok_and(|lag| newer_bytes >= lag) {
+        if lag_bytes >= 0 && newer_bytes >= lag_bytes.unsigned_abs() {
             continue;
         }
 
-        // A timestamp in the future must not delay a segment's upload for ever.
-        let is_old_enough = lag_ms == 0 || (lag_ms > 0 && !(0..lag_ms).contains(&age_ms(index)));
+        let is_old_enough = match lag_ms {
+            ..0 => false,
+            0 => true,
+            // A timestamp in the future must not delay a segment's upload for ever.
+            1.. => {
+                let age_ms = age_ms(index);
+                age_ms >= lag_ms || age_ms < 0
+            }
+        };
         if !is_old_enough {
             return index;
         }

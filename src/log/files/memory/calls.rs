@@ -54,7 +54,8 @@ impl File for MemoryFile {
         let now = state.now;
         // If the disk has no room for all that the file grows by, cut the rest off the write.
         let growth = (position + bytes.len()).saturating_sub(state.node(self.node).occupied());
-        let missing_room = growth - state.room(self.node, growth);
+        let granted = state.room(self.node, growth);
+        let missing_room = growth - granted;
         bytes.truncate(bytes.len() - missing_room.min(bytes.len()));
 
         // If a test collects a copy of the file system for a crash in each call, `change` has just

@@ -44,7 +44,8 @@ pub async fn holdings(
 ) -> Holdings {
     let all_kinds = "";
     let acts = undo::acts(image, all_kinds).map(|(key, act)| (key.clone(), act)).collect();
-    // The coordinators' notes are complete from the time `notes_from` on.
+    // Coordinators write down what a deletion takes from them, such as committed offsets, in files
+    // called notes. `notes_from` is the time since which none of these is missing.
     let mut holdings = Holdings { acts, notes_from: table.notes_from(), ..Holdings::default() };
     let switched_on_at = table.undo_from.load(Ordering::Relaxed);
     for log_dir in 0..logs.devices().len() {
@@ -54,7 +55,7 @@ pub async fn holdings(
                 for held in contents.held {
                     add_folder(&mut holdings, held);
                 }
-                // `unnoted` are the replicas that may have lost a note.
+                // The replicas that may have lost the note about one of their deletions.
                 holdings.unnoted.extend(contents.unnoted);
                 holdings.traces.extend(contents.traces);
             }

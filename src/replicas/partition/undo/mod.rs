@@ -119,15 +119,10 @@ impl PartitionManager {
     pub(super) fn update_undo_state(&mut self, before: &Image, image: &Image) -> Vec<Limits> {
         let window_ms = self.spec.config.load().undo_window_ms();
         let window_before_ms = self.config.undo_window_ms();
-        // `None` while deletions are paused. No change leaves the window then.
-        let expiry_time = self.spec.table.deletions().expiry_time(&self.spec.clock);
-        let is_in_window = |time: Millis| {
-            window_ms > 0 && expiry_time.is_none_or(|now| now.saturating_sub(time) <= window_ms)
-        };
-
         // Keep track of the metadata entries that a later release has written, and that this
         // release cannot read.
         unreadable::follow(&self.spec.table, before, image);
+
         let was_switched_on = window_ms > 0 && window_before_ms == 0;
         // The existing replicas have kept nothing before this moment.
         if was_switched_on && !self.spec.table.is_empty() {
@@ -139,7 +134,13 @@ impl PartitionManager {
         let must_reread = window_ms > window_before_ms
             || image.configs.differing_copies(&before.configs).any(|key| key.starts_with(UNDO));
         let mut current = if must_reread { read_limits(image) } else { self.limits.clone() };
-        current.retain(|(_, time, _)| is_in_window(*time));
+
+        // No change leaves the window while deletions are paused.
+        let now_unless_paused = self.spec.table.deletions().expiry_time(&self.spec.clock);
+        current.retain(|(_, changed_at, _)| {
+            let is_recent = |now: Millis| now.saturating_sub(*changed_at) <= window_ms;
+            window_ms > 0 && now_unless_paused.is_none_or(is_recent)
+        });
 
         let changed = symmetric_difference(&self.limits, &current);
         self.limits = current;
@@ -205,18 +206,18 @@ impl Undo {
         // long if it exceeds a minute, or the broker's default.
         let must_stay = may_return
             || delay_ms > SHORT_DELAY_MS.min(self.config.load().log_segment_delete_delay_ms());
-        // `None` asks a later check of the log to find its last epoch. Only a log that may be
-        // restored needs that check, so any other gets the dummy epoch -1.
-        let epoch = if may_return { None } else { Some(NONE) };
-        let is_complete = replica.history().is_complete;
-        let description = Whole { topic_id, epoch, is_complete, delay_ms, ..Whole::default() };
         let now = self.table.deletions().stamp(&self.clock);
-
         if !must_stay {
             // An error means that the log does not open, so there are no records to count.
             let _ = replica.with_log(move |log| log_deletion(log, may_return)).await;
             return;
         }
+
+        // A note without an epoch makes a later check read the log to find it. A log that will
+        // never be restored is spared that, by an epoch that no log has.
+        let epoch = (!may_return).then_some(NONE);
+        let is_complete = replica.history().is_complete;
+        let description = Whole { topic_id, epoch, is_complete, delay_ms, ..Whole::default() };
 
         // Writing the note waits for the disk, which the partition's thread must not.
         let writing = replica.with_log_blocking(move |log| {

@@ -82,7 +82,7 @@ impl Machine {
     }
 
     /// Prepares the session for another request before this one is answered.
-    pub(super) fn stream_requested(&mut self) {
+    pub(super) fn advance_session_if_streaming(&mut self) {
         if let Some(stream) = &mut self.stream {
             stream.has_progress = false;
             self.session.advance();

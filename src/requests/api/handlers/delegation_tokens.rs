@@ -38,7 +38,7 @@ use vltava_security::users::ClusterUsers;
 fn check_client(call: &Call) -> Result<(), ErrorCode> {
     let caller = call.session.principal();
     // A broker has already checked the client of an enveloped request; this connection is that broker's.
-    let is_enveloped = call.session.misdirected.is_some();
+    let is_enveloped = call.session.is_forwarded();
     let protocol = call.context.config.load().security_protocol(&call.session.listener);
     let is_authenticated = is_enveloped
         || match protocol {
@@ -77,7 +77,7 @@ async fn check_creation(
 /// The security of the client's listener. None for an enveloped request: only the broker that has
 /// forwarded it knows the users.
 fn security_of(call: &Call) -> Option<Arc<ListenerSecurity>> {
-    if call.session.misdirected.is_some() {
+    if call.session.is_forwarded() {
         return None;
     }
     let security = call.context.listeners.lock().get(&*call.session.listener)?.upgrade()?;

@@ -71,11 +71,11 @@ impl Call {
     }
 
     /// The JSON for `question` from this caller, as Kafka's plug-in would send it. With
-    /// `is_forwarded`, the request looks as it would on the controller's listener.
-    fn policy_input(&self, question: &Question<'_>, is_forwarded: bool) -> String {
+    /// `as_if_forwarded`, the request looks as it would on the controller's listener.
+    fn policy_input(&self, question: &Question<'_>, as_if_forwarded: bool) -> String {
         let session = &self.session;
         let config = self.context.config.load();
-        let controller_listener = is_forwarded.then(|| config.controller_listener_name());
+        let controller_listener = as_if_forwarded.then(|| config.controller_listener_name());
         let listener = self.shown_listener(controller_listener.as_deref());
         // A request on behalf of an HTTP client has no security protocol of Kafka.
         let protocol = if session.is_on_behalf { None } else { config.security_protocol(listener) };
@@ -85,9 +85,8 @@ impl Call {
             .find(|endpoint| *endpoint.name == *session.listener)
             .map(|endpoint| host_port(&endpoint.host, endpoint.port))
             .unwrap_or_default();
-        // An envelope does not carry the client's software. Only the session of a request in an
-        // envelope has `misdirected`.
-        let is_direct = controller_listener.is_none() && session.misdirected.is_none();
+        // The envelope of a forwarded request does not carry the client's software.
+        let is_direct = !as_if_forwarded && !session.is_forwarded();
         let software = if is_direct { session.software.get() } else { None };
 
         let sender = Sender {
