@@ -84,26 +84,7 @@ pub fn distance(left: &str, right: &str) -> usize {
     if left.len().abs_diff(right.len()) > 3 {
         return 99;
     }
-
-    // Only one row of the usual table is kept: the distances between the part of `left` that is
-    // done and each prefix of `right`.
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (index, letter) in left.chars().enumerate() {
-        let mut diagonal = index;
-        let mut to_the_left = index + 1;
-        for (cell, other) in row.iter_mut().skip(1).zip(&right) {
-            // The cheapest of a substitution (free for equal letters), a deletion and an insertion.
-            let substituted = diagonal + usize::from(letter != *other);
-            diagonal = *cell;
-            *cell = substituted.min(*cell + 1).min(to_the_left + 1);
-            to_the_left = *cell;
-        }
-        if let Some(first) = row.first_mut() {
-            *first = index + 1;
-        }
-    }
-    row.last().copied().unwrap_or(99)
+    strsim::levenshtein(left, right)
 }
 
 /// Returns ` Did you mean WORD?` with the word of `known` that `typed` most likely stands for, or an
