@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use num_bigint::{BigInt, Sign};
+
 /// The most bytes of a decimal's digits. They hold the 1,000 digits that PostgreSQL lets a column declare.
 const BYTES_MAX: usize = 416;
 
@@ -26,20 +28,13 @@ impl Decimal {
         if bytes.len() > BYTES_MAX {
             return None;
         }
-        let is_negative = bytes.first().is_some_and(|first| *first >= 0x80);
-
-        // The decimal digits of the magnitude, the lowest first. That of a negative number is its
-        // inverted bits plus one.
-        let mut magnitude = vec![0];
-        for byte in bytes {
-            multiply_and_add(&mut magnitude, 256, if is_negative { !byte } else { *byte });
-        }
-        if is_negative {
-            multiply_and_add(&mut magnitude, 1, 1);
-        }
-
-        let digits = magnitude.iter().rev().map(|digit| char::from(b'0' + digit)).collect();
-        Some(Self { is_negative, digits, exponent: -i64::from(scale) })
+        let number = BigInt::from_signed_bytes_be(bytes);
+        let digits = number.magnitude().to_string();
+        Some(Self {
+            is_negative: number.sign() == Sign::Minus,
+            digits,
+            exponent: -i64::from(scale),
+        })
     }
 
     /// Reads a number as JSON spells it.
@@ -103,20 +98,6 @@ impl Decimal {
             }
             _ => false,
         }
-    }
-}
-
-/// Multiplies a number by `factor`, and adds `addend`. The number is its decimal `digits`, the lowest first.
-fn multiply_and_add(digits: &mut Vec<u8>, factor: u32, addend: u8) {
-    let mut carry = u32::from(addend);
-    for digit in digits.iter_mut() {
-        carry += u32::from(*digit) * factor;
-        *digit = (carry % 10) as u8;
-        carry /= 10;
-    }
-    while carry > 0 {
-        digits.push((carry % 10) as u8);
-        carry /= 10;
     }
 }
 

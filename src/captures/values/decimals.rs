@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use num_bigint::{BigInt, Sign};
+
 use super::DecimalMode;
 use super::schema::Datum;
 
@@ -67,35 +69,8 @@ pub(super) fn from_money(text: &str, scale: u32) -> Option<String> {
 /// The digits of a number without its point, as a whole number in two's complement: the highest byte
 /// first, and as few bytes as possible.
 pub(crate) fn unscaled_bytes(text: &str) -> Vec<u8> {
-    // The magnitude is built in words of 32 bits, the lowest first, from nine digits at a time.
-    let digits = Vec::from_iter(text.bytes().filter(u8::is_ascii_digit));
-    let mut words: Vec<u32> = Vec::new();
-    for group in digits.chunks(9) {
-        let factor = 10_u64.pow(group.len() as u32);
-        let mut carry = group.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0'));
-        for word in &mut words {
-            let product = u64::from(*word) * factor + carry;
-            *word = product as u32;
-            carry = product >> 32;
-        }
-        if carry > 0 {
-            words.push(carry as u32);
-        }
-    }
-
-    // One more word has room for the sign. A negative number is its inverted bits plus one.
-    words.push(0);
-    if text.starts_with('-') {
-        let mut has_carry = true;
-        for word in &mut words {
-            (*word, has_carry) = (!*word).overflowing_add(has_carry.into());
-        }
-    }
-
-    // A first byte is not needed if it only repeats the sign of the second.
-    let mut bytes = Vec::from_iter(words.iter().rev().flat_map(|word| word.to_be_bytes()));
-    let is_redundant = |pair: &&[u8]| matches!(pair, [0, 0..0x80] | [0xff, 0x80..=0xff]);
-    let redundant = bytes.windows(2).take_while(is_redundant).count();
-    bytes.drain(..redundant);
-    bytes
+    let sign = if text.starts_with('-') { Sign::Minus } else { Sign::Plus };
+    let digits = Vec::from_iter(text.bytes().filter(u8::is_ascii_digit).map(|digit| digit - b'0'));
+    let number = BigInt::from_radix_be(sign, &digits, 10).expect("each digit is below 10");
+    number.to_signed_bytes_be()
 }
