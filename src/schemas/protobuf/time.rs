@@ -2,7 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use crate::calendar::{self, DAY_SECONDS, show_clock, show_date};
+use prost_types::{Duration, Timestamp};
+
+use crate::calendar::{self, DAY_SECONDS};
 
 /// The valid range of a `Timestamp` in seconds: the years 1 to 9999.
 const TIMESTAMP_SECONDS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
@@ -14,25 +16,17 @@ pub(super) fn print_timestamp((seconds, nanos): (i64, i64)) -> Option<String> {
     if !TIMESTAMP_SECONDS.contains(&seconds) || !(0..=NANOS_MAX).contains(&nanos) {
         return None;
     }
-    let date = show_date(seconds.div_euclid(DAY_SECONDS))?;
-    Some(format!("{date}T{}{}Z", show_clock(seconds.rem_euclid(DAY_SECONDS)), fraction(nanos)))
+    Some(Timestamp { seconds, nanos: nanos as i32 }.to_string())
 }
 
 pub(super) fn print_duration((seconds, nanos): (i64, i64)) -> Option<String> {
     let is_valid = DURATION_SECONDS.contains(&seconds)
         && (-NANOS_MAX..=NANOS_MAX).contains(&nanos)
         && seconds.signum() * nanos.signum() >= 0;
-    let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
-    is_valid.then(|| format!("{sign}{}{}s", seconds.abs(), fraction(nanos.abs())))
+    is_valid.then(|| Duration { seconds, nanos: nanos as i32 }.to_string())
 }
 
-/// Formats nanoseconds as a decimal fraction of 0, 3, 6 or 9 digits.
-fn fraction(nanos: i64) -> String {
-    let digits = format!(".{nanos:09}");
-    digits.trim_end_matches("000").trim_end_matches('.').to_owned()
-}
-
-/// A time in the form of RFC 3339.
+/// A time in the form of RFC 3339. The parser of `prost_types` would take a time without a zone.
 pub(super) fn parse_timestamp(text: &str) -> Option<(i64, i64)> {
     let (date, rest) = text.split_once(['T', 't'])?;
     let (time, zone) = rest.split_at(rest.find(['Z', 'z', '+', '-'])?);
