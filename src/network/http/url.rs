@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use oxiri::IriRef;
+
 use vltava_protocol::types::split_authority;
 
 /// An HTTP or HTTPS URL. It never contains a password.
@@ -86,25 +88,9 @@ impl Url {
 
     /// Resolves the `Location` header of a response against this URL.
     pub(super) fn join(&self, location: &str) -> Option<Self> {
-        let origin = self.origin();
-        let path = self.path.split('?').next()?;
-        let has_protocol = location.split(['/', '?']).next()?.ends_with(':');
-        let absolute = match location.as_bytes() {
-            _ if has_protocol => location.to_owned(),
-            [b'/', b'/', ..] => format!("{}:{location}", origin.split_once(':')?.0),
-            [b'/', ..] => format!("{origin}{location}"),
-            [b'?', ..] => format!("{origin}{path}{location}"),
-            _ => {
-                let mut folder = path.rsplit_once('/')?.0;
-                let mut rest = location;
-                while let Some(inner) = rest.strip_prefix("../") {
-                    folder = folder.rsplit_once('/').unwrap_or_default().0;
-                    rest = inner;
-                }
-                format!("{origin}{folder}/{}", rest.trim_start_matches("./"))
-            }
-        };
-        Self::parse(&absolute)
+        // Servers leave characters such as `|` unescaped, which the library's check would refuse.
+        let base = IriRef::parse_unchecked(self.to_string());
+        Self::parse(base.resolve_unchecked(&IriRef::parse_unchecked(location)).as_str())
     }
 }
 
@@ -142,6 +128,8 @@ mod tests {
             ("?y=2", "https://a.test:443/b/c/keys?y=2"),
             ("keys/", "https://a.test:443/b/c/keys/"),
             ("../../../e", "https://a.test:443/e"),
+            ("d/../e/./f?g=../h|i", "https://a.test:443/b/c/e/f?g=../h|i"),
+            ("/d/../e", "https://a.test:443/e"),
         ] {
             assert_eq!(url.join(location).map(|url| url.to_string()).as_deref(), Some(whole));
         }
