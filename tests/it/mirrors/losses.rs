@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use vltava_client::Settings;
 use vltava_client::offsets::{self, Committer, EARLIEST, LATEST};
 use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
 use vltava_protocol::types::TopicPartition;
@@ -350,7 +351,7 @@ fn a_stop_waits_until_the_disk_has_taken_the_start() {
 #[test]
 fn a_stop_waits_until_the_followers_in_sync_have_deleted_too() {
     let east = node();
-    let patient = ["broker.session.timeout.ms=20000", "replica.lag.time.max.ms=20000"];
+    let patient = ["broker.session.timeout.ms=60000", "replica.lag.time.max.ms=60000"];
     let mut west = Cluster::split(1, 2, &patient);
     create(&east, &[]);
     write_batch(&east, &["secret", "kept"]);
@@ -361,11 +362,23 @@ fn a_stop_waits_until_the_followers_in_sync_have_deleted_too() {
     until("the records are committed", || span(&west) == [0, 2]);
 
     let follower = 3 - west.leaders("t")[0];
-    west.kill(follower);
+    // A frozen broker stays in sync until its session ends. A killed one is fenced at once.
+    west.pause(follower);
     delete_before(&east, 1);
-    change(&west, Action::Stop);
-    await_wait_of_stop(&west, "replicas have deleted");
-    west.start(follower);
+    let leader = west.bootstrap_without(follower);
+    let mut admin =
+        vltava_client::Cluster::new(&leader, Settings::default(), Duration::from_secs(30));
+    admin.avoid([follower].into());
+    let system = actix_rt::System::new();
+    system.block_on(mirrors::change(&mut admin, "t", Action::Stop)).expect("a change");
+    until("the stop waits", || {
+        let all = system.block_on(mirrors::describe(&mut admin, Some("t"))).expect("an answer");
+        assert_ne!(all[0].mirror.phase, Phase::Stopped);
+        let problem = all[0].partitions[0].problem.as_deref();
+        problem.is_some_and(|why| why.contains("replicas have deleted"))
+    });
+
+    west.resume(follower);
     await_phase(&west, Phase::Stopped);
 }
 
