@@ -19,8 +19,6 @@
 mod cache;
 mod collector;
 mod gaps;
-#[cfg(test)]
-mod replica_tests;
 mod resolving;
 #[cfg(test)]
 mod tests;

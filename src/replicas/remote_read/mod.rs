@@ -25,6 +25,9 @@ mod records;
 mod repairing;
 mod search;
 
+#[cfg(test)]
+mod diskless_tests;
+
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -61,8 +61,8 @@ impl Decoder {
         Ok(fields)
     }
 
-    /// Prints a message of the type `scope`. Well-known types such as `Timestamp` have forms of their own. One that does
-    /// not fit its form, such as a time that is out of range, keeps its fields, so that the record stays readable.
+    /// Prints a message of the type `scope`. Well-known types such as `Timestamp` have forms of their own. One that
+    /// does not fit its form, such as a time that is out of range, keeps its fields, so that the record stays readable.
     fn message(
         &mut self,
         scope: Scope<'_>,
