@@ -74,7 +74,7 @@ pub async fn send_to_leaders(
     for (leader, places) in by_leader {
         let data = places.iter().map(|&place| (place, (place.partition, batches[place].clone())));
         let topics =
-            by_topic(data).into_iter().map(|(name, data)| topic_data((&name, TopicId::ZERO), data));
+            by_topic(data).into_iter().map(|(name, data)| topic_data((name, TopicId::ZERO), data));
         let request = ProduceRequest {
             transactional_id: transactional_id.map(Into::into),
             acks: -1,

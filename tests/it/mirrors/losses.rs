@@ -352,7 +352,7 @@ fn a_stop_waits_until_the_disk_has_taken_the_start() {
 fn a_stop_waits_until_the_followers_in_sync_have_deleted_too() {
     let east = node();
     let patient = ["broker.session.timeout.ms=60000", "replica.lag.time.max.ms=60000"];
-    let mut west = Cluster::split(1, 2, &patient);
+    let west = Cluster::split(1, 2, &patient);
     create(&east, &[]);
     write_batch(&east, &["secret", "kept"]);
     link(&west, &east);
