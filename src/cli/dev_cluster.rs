@@ -13,6 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -343,7 +344,8 @@ async fn run_commands(members: &mut [Member], options: &Options) -> Result<(), E
     }
 }
 
-/// Waits until every node is a broker of the cluster. Fails if a node ends or the time is up.
+/// Waits until every node is a broker of the cluster, and the console and the schema registry
+/// listen. Fails if a node ends or the time is up.
 async fn await_serving(members: &mut [Member]) -> Result<(), Error> {
     let bootstrap = addresses(members);
     let deadline = Instant::now() + START_MAX;
@@ -366,6 +368,7 @@ async fn await_serving(members: &mut [Member]) -> Result<(), Error> {
         );
         if let Ok(Ok(described)) = described.await
             && described.brokers.len() == members.len()
+            && are_listening(members).await
         {
             return Ok(());
         }
@@ -376,6 +379,19 @@ async fn await_serving(members: &mut [Member]) -> Result<(), Error> {
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
+}
+
+/// Whether the consoles and schema registries of the nodes take connections. A node opens them
+/// only after its broker has joined the cluster.
+async fn are_listening(members: &[Member]) -> bool {
+    for url in members.iter().flat_map(|member| [&member.console, &member.registry]).flatten() {
+        let address = url.split_once("://").map_or(url.as_str(), |(_, address)| address);
+        let connecting = tokio::time::timeout(Duration::from_secs(5), TcpStream::connect(address));
+        if !matches!(connecting.await, Ok(Ok(_))) {
+            return false;
+        }
+    }
+    true
 }
 
 fn addresses(members: &[Member]) -> String {
@@ -587,6 +603,25 @@ mod tests {
         std::fs::create_dir(dir.join("node-1")).expect("made");
         std::fs::write(dir.join("node-1/server.properties"), "").expect("written");
         assert_eq!(home(dir), dir, "its data stays where it is");
+    }
+
+    #[tokio::test]
+    async fn a_node_counts_as_started_only_when_its_registry_listens() {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let members = [Member {
+            id: 1,
+            dir: PathBuf::new(),
+            address: String::new(),
+            console: None,
+            registry: Some(format!("http://{}", socket.local_addr().expect("an address"))),
+            process: None,
+            logs_here: false,
+        }];
+        assert!(!are_listening(&members).await);
+
+        let _listener = socket.listen(1).expect("a listener");
+        assert!(are_listening(&members).await);
     }
 
     #[test]
