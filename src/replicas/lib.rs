@@ -29,3 +29,6 @@ pub mod coordinator_runtime;
 
 // Compares the replicas of a partition with each other.
 pub mod comparison;
+
+#[cfg(test)]
+mod diskless_tests;

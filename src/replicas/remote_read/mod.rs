@@ -25,9 +25,6 @@ mod records;
 mod repairing;
 mod search;
 
-#[cfg(test)]
-mod diskless_tests;
-
 use std::ops::Range;
 use std::sync::Arc;
 
