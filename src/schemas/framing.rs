@@ -64,6 +64,12 @@ impl<'a> Frame<'a> {
         Ok(Self { id, rest, bare })
     }
 
+    /// As [`Self::read`], for data that need not have a schema. Plain data costs no error message.
+    pub fn find(header: Option<&'a [u8]>, data: &'a [u8]) -> Option<Self> {
+        let has_magic_byte = matches!(header.unwrap_or(data), [0 | 1, ..]);
+        if has_magic_byte { Self::read(header, data).ok() } else { None }
+    }
+
     /// The indexes of the message, which only Protobuf has, and the data without its prefix.
     pub fn payload(&self, format: Format) -> Result<(Vec<i32>, &'a [u8]), SchemaError> {
         let mut rest = self.rest;

@@ -215,7 +215,7 @@ impl Search {
             }
             let (header, data) = framed(record, part)?;
             // The records of the coordinators' topics only look as if they had a schema.
-            let frame = Frame::read(header, data).ok().filter(|_| !is_internal_topic(topic));
+            let frame = Frame::find(header, data).filter(|_| !is_internal_topic(topic));
             let schema = frame.map(|frame| frame.id);
             Some(Piece { part, schema, header: header.map(Cow::Borrowed), data: data.into() })
         });
