@@ -220,7 +220,7 @@ impl PlanRunner {
         plans
             .iter()
             .filter_map(|plan| {
-                keys.clone().find_map(|key| self.has_hidden(plan, &frame(header, key)?, key))
+                keys.clone().find_map(|key| self.has_hidden(plan, &Frame::find(header, key)?, key))
             })
             .max()
     }
@@ -278,7 +278,9 @@ impl<'a> Masker<'a> {
     /// Masks a value that is not null, and appends the result to `out` if it differs. `header` is
     /// the value of the record's last header with its schema id.
     pub fn value(&mut self, header: Option<&[u8]>, data: &[u8], out: &mut Vec<u8>) -> Masked {
-        let Some(frame) = frame(header, data) else { return self.empty("it names no schema") };
+        let Some(frame) = Frame::find(header, data) else {
+            return self.empty("it names no schema");
+        };
         let index = self.values.position(&frame, header.unwrap_or(data));
         if let Some(why) = self.values.meanings[index].hold.clone() {
             return self.withhold(why);
@@ -333,7 +335,7 @@ impl<'a> Masker<'a> {
     /// and a prefix that is read as fields would move hidden bytes into other fields.
     fn prefix_conflicts(&mut self, data: &[u8], served: &[u8]) -> bool {
         let side = self.values.side;
-        let Some(frame) = frame(None, data) else { return false };
+        let Some(frame) = Frame::find(None, data) else { return false };
         if side.holders(&frame).is_empty() {
             return false;
         }
@@ -356,7 +358,7 @@ impl<'a> Masker<'a> {
         data: &[u8],
         served: &[u8],
     ) -> bool {
-        let Some(earlier_frame) = frame(Some(earlier), data) else { return false };
+        let Some(earlier_frame) = Frame::find(Some(earlier), data) else { return false };
         if earlier == last {
             return false;
         }
@@ -368,7 +370,7 @@ impl<'a> Masker<'a> {
         let may_differ = |plan: &&Arc<Plan>| {
             plan.format() == Format::Avro
                 || message_indexes(earlier_frame)
-                    != frame(Some(last), data).and_then(message_indexes)
+                    != Frame::find(Some(last), data).and_then(message_indexes)
         };
         let meaning = self.values.get(&earlier_frame, earlier);
         let mut plans = meaning.own_plans.iter().flatten().filter(may_differ);
@@ -404,7 +406,7 @@ impl<'a> Masker<'a> {
     ///    field.
     /// 4. Otherwise the plans of the id decide, and those of a second id in front of the data.
     pub fn key_is_hidden(&mut self, header: Option<&[u8]>, data: &[u8]) -> bool {
-        let Some(frame) = frame(header, data) else { return self.is_key_subject_tagged() };
+        let Some(frame) = Frame::find(header, data) else { return self.is_key_subject_tagged() };
         let side = self.keys.side;
 
         // Many keys are numbers or hashes, and some of these begin like a schema id by chance. An
@@ -474,7 +476,7 @@ impl<'a> Masker<'a> {
     /// no certain schema, or would lose a field: compaction would then take different keys for the
     /// same.
     pub fn key(&mut self, header: Option<&[u8]>, data: &[u8], out: &mut Vec<u8>) -> bool {
-        let Some(frame) = frame(header, data) else { return false };
+        let Some(frame) = Frame::find(header, data) else { return false };
         if self.keys.side.topic.details.is_none() {
             return false;
         }
@@ -496,7 +498,7 @@ impl<'a> Masker<'a> {
 
     /// Whether a key fits the schema of an earlier header, under the topic's subjects, and that has a hidden field.
     pub fn earlier_key_is_hidden(&mut self, header: &[u8], data: &[u8]) -> bool {
-        let Some(frame) = frame(Some(header), data) else { return false };
+        let Some(frame) = Frame::find(Some(header), data) else { return false };
         let meaning = self.keys.get(&frame, header);
         let plans = meaning.own_plans.as_deref().unwrap_or_default();
         self.runner.key_has_hidden(plans, Some(header), data, true) == Some(true)
@@ -505,7 +507,7 @@ impl<'a> Masker<'a> {
     /// Whether a key with a header is also a whole key with a hidden field and an id in front.
     fn key_prefix_hides(&mut self, data: &[u8]) -> bool {
         let side = self.keys.side;
-        let Some(frame) = frame(None, data) else { return false };
+        let Some(frame) = Frame::find(None, data) else { return false };
         if side.holders(&frame).is_empty() {
             return false;
         }
@@ -541,12 +543,4 @@ const fn id_length(frame: &Frame<'_>) -> usize {
         SchemaId::Id(_) => 5,
         SchemaId::Guid(_) => 17,
     }
-}
-
-/// Like [`Frame::read`], without the cost of an error's message.
-#[inline]
-fn frame<'a>(header: Option<&'a [u8]>, data: &'a [u8]) -> Option<Frame<'a>> {
-    let bytes = header.unwrap_or(data);
-    let has_id = matches!((bytes.first(), bytes.len()), (Some(0), 5..) | (Some(1), 17..));
-    if has_id { Frame::read(header, data).ok() } else { None }
 }

@@ -65,9 +65,11 @@ impl<'a> Frame<'a> {
     }
 
     /// As [`Self::read`], for data that need not have a schema. Plain data costs no error message.
+    #[inline]
     pub fn find(header: Option<&'a [u8]>, data: &'a [u8]) -> Option<Self> {
-        let has_magic_byte = matches!(header.unwrap_or(data), [0 | 1, ..]);
-        if has_magic_byte { Self::read(header, data).ok() } else { None }
+        let bytes = header.unwrap_or(data);
+        let has_id = matches!((bytes.first(), bytes.len()), (Some(0), 5..) | (Some(1), 17..));
+        if has_id { Self::read(header, data).ok() } else { None }
     }
 
     /// The indexes of the message, which only Protobuf has, and the data without its prefix.
