@@ -79,8 +79,10 @@ class Readers:
     def until_rows(self, name: str, count: int) -> list[Row]:
         """The rows of a table, once it has so many. It must not have more."""
         self.until_table(name, count)
+        # A snapshot's total also counts the rows that newer values of their keys have replaced.
+        until(f"{name} shows {count} rows", lambda: len(self.rows(name)) >= count, 120)
         rows = self.rows(name)
-        assert len(rows) == count
+        assert len(rows) == count, rows
         return rows
 
     def sql(self, query: str) -> list[Row]:
