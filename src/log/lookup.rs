@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use crate::files::page_cache::{self, cached_only};
 use crate::index::floor_timestamp;
 use crate::reference::is_reference;
 use crate::scan::{ScanError, Scanner};
@@ -18,6 +19,9 @@ use vltava_protocol::wire::records::{Batch, BatchHeader, NO_TIMESTAMP, PartialRe
 
 /// The size limit for a decompressed batch.
 const UNPACKED_MAX: usize = i32::MAX as usize;
+/// The limits of a short search: the batches that it may pass, and the size of the one that it reads.
+const SHORT_BATCHES_MAX: usize = 64;
+const SHORT_BYTES_MAX: usize = 256 << 10;
 
 /// The result of an offset lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +82,12 @@ impl PartitionView {
             }
         }
         Ok(None)
+    }
+
+    /// [`Self::offset_for_timestamp`] for a thread that serves sockets. Gives up with `None` if the
+    /// search needs the disk, is not short, or fails.
+    pub fn try_offset_for_timestamp(&self, timestamp: Millis) -> Option<Option<TimedOffset>> {
+        cached_only(|| self.offset_for_timestamp(timestamp))?.ok()
     }
 
     /// Finds the greatest timestamp of the records that the local segments still serve.
@@ -206,6 +216,7 @@ fn find(
 
     let mut scanner = Scanner::headers(&*file, first.position, size, segment.base_offset());
     let mut buffer = Vec::new();
+    let mut passed = 0;
     while let Some(located) =
         scanner.next_header().map_err(|bad| corrupt(scanner.position(), &bad))?
     {
@@ -216,7 +227,14 @@ fn find(
             key_size: -1,
             value_size: -1,
         };
-        if !wanted(&stand_in) {
+        let is_wanted = wanted(&stand_in);
+        // A thread that must not wait for the disk must not work for long either.
+        let is_large = is_wanted && located.header.size_in_bytes() > SHORT_BYTES_MAX;
+        if is_large || passed > SHORT_BATCHES_MAX {
+            page_cache::may_wait().map_err(Error::from)?;
+        }
+        passed += 1;
+        if !is_wanted {
             continue;
         }
 
@@ -247,7 +265,8 @@ pub(super) fn first_record(
     batch: &Batch<'_>,
     wanted: impl Fn(&PartialRecord) -> bool,
 ) -> Result<Option<PartialRecord>, Error> {
-    let mut records = batch.stream(UNPACKED_MAX)?;
+    let bytes_max = if page_cache::is_cached_only() { SHORT_BYTES_MAX } else { UNPACKED_MAX };
+    let mut records = batch.stream(bytes_max)?;
     while let Some(record) = records.next_partial()? {
         if wanted(&record) {
             return Ok(Some(record));

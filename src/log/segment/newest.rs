@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::{Newest, Segment};
-use crate::files::File;
+use crate::files::{File, page_cache};
 use crate::index::{self, OffsetEntry, TimeEntry};
 use crate::names;
 use crate::scan::{LocatedBatch, ScanError, Scanner};
@@ -19,6 +19,7 @@ impl Segment {
         if let Some(newest) = *self.newest.lock() {
             return Ok(newest);
         }
+        page_cache::may_wait()?;
         let indexed = self.indexed_newest()?;
         let scanned = if self.size() == 0 { None } else { self.newer_than(indexed.timestamp)? };
         Ok(*self.newest.lock().get_or_insert(scanned.unwrap_or(indexed)))

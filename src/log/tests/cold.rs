@@ -6,6 +6,7 @@ use crate::files::memory::Quirks;
 use crate::files::page_cache::cached_only;
 use crate::manager::LogManager;
 use crate::names;
+use vltava_protocol::wire::compression::Codec;
 
 const BATCHES: i64 = 12;
 
@@ -249,4 +250,34 @@ fn a_short_read_from_the_page_cache_is_a_miss_and_not_the_end_of_the_file() {
     };
     assert!(early_ends(Some("short-read-is-end")) > 0, "no read was short");
     assert_eq!(early_ends(None), 0);
+}
+
+#[test]
+fn only_a_short_search_by_time_runs_at_once() {
+    let (_, mut log) = new_log(LogSettings::default());
+    let mut packed = BatchBuilder::new().compression(Codec::Zstd);
+    packed.append(NOW + 3, None, Some(&vec![0; 1 << 20]));
+    packed.append(NOW + 4, None, None);
+    // The time index leads to the first of the batches that have the same time.
+    append_many(&mut log, 500, &batch(1, 20, NOW));
+    for records in [batch(1, 20, NOW + 1), batch(1, 300 << 10, NOW + 2), packed.build()] {
+        append(&mut log, records).unwrap();
+    }
+
+    let view = log.view();
+    for (later_ms, offset, is_short) in [
+        (0, Some(0), true),
+        (1, Some(500), false),
+        (2, Some(501), false),
+        (4, Some(503), false),
+        (5, None, true),
+    ] {
+        let found = view.offset_for_timestamp(NOW + later_ms).unwrap();
+        assert_eq!(found.map(|found| found.offset), offset);
+        assert_eq!(
+            view.try_offset_for_timestamp(NOW + later_ms),
+            is_short.then_some(found),
+            "{later_ms}"
+        );
+    }
 }

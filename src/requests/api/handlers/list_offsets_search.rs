@@ -1,5 +1,5 @@
 //! The searches of a ListOffsets request: for the first record at or after a time, or for the record
-//! with the highest timestamp. They are slow, so none runs on the connection's thread.
+//! with the highest timestamp. Only a few short ones in the page cache run on the connection's thread.
 
 use std::sync::Arc;
 
@@ -13,6 +13,10 @@ use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::table::PartitionTable;
 use vltava_replicas::remote_read::readers::Readers;
 use vltava_replicas::remote_read::{Remote, first_since, first_with_max_timestamp};
+
+/// The most searches of a request that are tried on the connection's thread. More share one trip to
+/// another.
+const AT_ONCE_MAX: usize = 4;
 
 /// A search in one partition.
 pub(super) struct Search {
@@ -28,6 +32,12 @@ pub(super) struct Search {
 
 /// Runs `searches` in the local segments alone, in few jobs. The results are in the same order.
 pub(super) async fn run_locally(searches: &[&Search]) -> Vec<Result<Found, ErrorCode>> {
+    if searches.len() <= AT_ONCE_MAX
+        && let Some(results) = searches.iter().map(|search| search.run_at_once()).collect()
+    {
+        return results;
+    }
+
     let jobs =
         searches.iter().map(|search| (&*search.replica, (search.view.clone(), search.timestamp)));
     let results = on_disks(jobs, |(view, timestamp)| match timestamp {
@@ -45,6 +55,14 @@ impl Search {
     /// Whether records of the partition may be in remote storage.
     pub(super) fn is_remote(&self) -> bool {
         self.replica.uses_object_store()
+    }
+
+    /// Searches the local segments, if that needs no other thread.
+    fn run_at_once(&self) -> Option<Result<Found, ErrorCode>> {
+        if self.timestamp == MAX_TIMESTAMP {
+            return None;
+        }
+        Some(self.outcome(self.view.try_offset_for_timestamp(self.timestamp)?))
     }
 
     /// Searches the remote and the local segments.
