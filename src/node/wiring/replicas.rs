@@ -59,6 +59,7 @@ pub(crate) fn fetchers(parts: &Arc<NodeParts>, name: &str) -> Child {
         broker_epoch: Arc::new(move || standing.borrow().1),
         route: parts.routes.brokers.clone(),
         threads: parts.serving.clone(),
+        sole_writer: parts.features.replicas.writers.sole(&parts.logs),
         clock: parts.clock.clone(),
         metrics: parts.context.metrics.clone(),
     };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use actix_rt::ArbiterHandle;
 
 use super::replica::Replica;
+use vltava_log::manager::LogManager;
 use vltava_runtime::supervision::Host;
 
 /// The threads of each log directory, by its index.
@@ -21,6 +22,13 @@ impl Writers {
     /// One thread for all log directories.
     pub(crate) fn sharing(thread: ArbiterHandle) -> Self {
         Self::new(vec![vec![thread]])
+    }
+
+    /// The thread that hosts the actors of all replicas, if there is only one.
+    pub fn sole(&self, logs: &LogManager) -> Option<Host> {
+        let [threads] = &*self.0 else { return None };
+        let [thread] = &threads[..] else { return None };
+        Some(Host { thread: Some(thread.clone()), device: logs.devices().first().cloned() })
     }
 
     /// The thread that hosts a replica's actor.

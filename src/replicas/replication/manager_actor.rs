@@ -27,7 +27,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::types::{Millis, NodeId};
 use vltava_runtime::serving::{Seat, ServingThreads, Work};
 use vltava_runtime::supervision::{
-    AddChild, Child, DeathWatch, Handle, Intensity, NotAdded, RemoveChild,
+    AddChild, Child, DeathWatch, Handle, Host, Intensity, NotAdded, RemoveChild,
 };
 
 /// The backoff before a fetcher that kept failing is started again.
@@ -63,8 +63,10 @@ pub struct ManagerSpec {
     pub broker_epoch: Arc<dyn Fn() -> i64 + Send + Sync>,
     /// How to reach the leaders.
     pub route: Route,
-    /// The threads that run the fetchers.
+    /// The threads that run the fetchers, unless `sole_writer` does.
     pub threads: Arc<ServingThreads>,
+    /// The thread that writes all logs, if there is only one.
+    pub sole_writer: Option<Host>,
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
 }
@@ -257,8 +259,15 @@ impl FetcherManager {
             metrics: self.spec.metrics.clone(),
         };
 
-        let arbiter = fetcher.seat.thread();
-        Child::on_arbiter(name(id), arbiter, FETCHER_MAILBOX, &Handle::default(), move |watch| {
+        // On its partitions' thread, a fetcher wakes no other for an append. If the disk hangs, so
+        // does the fetcher, but all its partitions are on that disk. With several serving threads,
+        // the fetchers' share of the work is better spread over those.
+        let host = match &self.spec.sole_writer {
+            Some(writer) if self.spec.threads.count() == 1 => writer.clone(),
+            _ => Host { thread: Some(fetcher.seat.thread()), device: None },
+        };
+        let host = move || host.clone();
+        Child::on(name(id), host, FETCHER_MAILBOX, &Handle::default(), move |watch| {
             Fetcher::new(spec.clone(), watch)
         })
         .intensity(Intensity::per_minute(10))
