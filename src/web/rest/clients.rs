@@ -13,7 +13,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::failure::Failure;
-use super::producer::Producer;
+use super::producer::{Outgoing, Producer, Written};
+use super::targets::{Target, Targets};
 use vltava_client::Cluster;
 use vltava_protocol::principal::Groups;
 use vltava_registry_actor::Registry;
@@ -32,9 +33,16 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 /// Everything that a connection's permissions depend on: name, delegation token, groups and address.
 type Key = (String, bool, Groups, IpAddr);
 
+/// What one call at a time works with.
+struct Client {
+    cluster: Cluster,
+    targets: Targets,
+    producer: Producer,
+}
+
 /// The connections of one user at one address.
 struct User {
-    idle: RefCell<Vec<(Cluster, Producer)>>,
+    idle: RefCell<Vec<Client>>,
     permits: Arc<Semaphore>,
     used: Cell<Instant>,
 }
@@ -47,7 +55,8 @@ pub(super) struct Clients {
 
 /// Connections that one call uses exclusively. They return to the user's pool when the lease is dropped.
 pub(super) struct Lease {
-    client: Option<(Cluster, Producer)>,
+    client: Option<Client>,
+    registry: Registry,
     user: Rc<User>,
     _permit: OwnedSemaphorePermit,
 }
@@ -80,10 +89,12 @@ impl Clients {
             .and_then(Result::ok)
             .ok_or_else(Failure::busy)?;
         let idle = user.idle.borrow_mut().pop();
-        let client = idle.unwrap_or_else(|| {
-            (self.registry.cluster(caller, CLIENT_ID.to_owned()), Producer::new())
+        let client = idle.unwrap_or_else(|| Client {
+            cluster: self.registry.cluster(caller, CLIENT_ID.to_owned()),
+            targets: Targets::default(),
+            producer: Producer::new(),
         });
-        Ok(Lease { client: Some(client), user, _permit: permit })
+        Ok(Lease { client: Some(client), registry: self.registry.clone(), user, _permit: permit })
     }
 
     /// Returns the pool of connections for `caller`, and creates it if necessary.
@@ -119,13 +130,29 @@ impl Clients {
 }
 
 impl Lease {
-    /// The cluster, and the state of the producer that writes to it.
-    pub(super) const fn parts(&mut self) -> &mut (Cluster, Producer) {
+    const fn client(&mut self) -> &mut Client {
         self.client.as_mut().expect("the client is taken only when the lease is dropped")
     }
 
     pub(super) const fn cluster(&mut self) -> &mut Cluster {
-        &mut self.parts().0
+        &mut self.client().cluster
+    }
+
+    /// Looks up a topic to write to.
+    pub(super) async fn target<'a>(&mut self, topic: &'a str) -> Result<Target<'a>, Failure> {
+        let version = self.registry.context().image().provenance.offset;
+        let Client { cluster, targets, .. } = self.client();
+        targets.find(cluster, topic, version).await
+    }
+
+    /// Writes the records, and returns the outcome of each, in the same order.
+    pub(super) async fn send(
+        &mut self,
+        target: &Target<'_>,
+        records: &[Outgoing],
+    ) -> Vec<Result<Written, Failure>> {
+        let Client { cluster, producer, .. } = self.client();
+        producer.send(cluster, target, records).await
     }
 }
 

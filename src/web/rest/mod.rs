@@ -4,7 +4,8 @@
 //! and the audit log see them like those of any other client.
 //!
 //! Read this file, `call` and `failure`, then the routes in `v3` and `v2`. `clients` keeps the users' connections.
-//! Records go through `payload` and `producer` to a topic, and through `instance_actor` and `handout` to a consumer.
+//! Records go through `payload`, `targets` and `producer` to a topic, and through `instance_actor` and `handout` to a
+//! consumer.
 //!
 //! # Invariants
 //!
@@ -21,6 +22,7 @@ mod handout;
 mod instance_actor;
 mod payload;
 mod producer;
+mod targets;
 mod time;
 mod v2;
 mod v3;

@@ -7,7 +7,9 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::value::RawValue;
 
+use super::CALL_MAX;
 use super::failure::Failure;
+use crate::local_registry::Schemas;
 use vltava_network::http::{Job, Reservation};
 use vltava_schemas::catalog::{Part, Writer};
 use vltava_schemas::{Format, Name, Quoting, values_in};
@@ -71,6 +73,20 @@ impl EncodingMemory {
 
 fn too_large() -> Failure {
     Failure::new(413, format!("The records of a call may have {} MiB.", ENCODED_BYTES_MAX >> 20))
+}
+
+/// Runs `encode`: on a worker thread if a record has a schema, and otherwise at once, since it then
+/// costs less than parsing the call did.
+pub(super) async fn run_encoding<T: Send + 'static>(
+    schemas: &Schemas,
+    has_schema: bool,
+    encode: impl FnOnce(&Job) -> T + Send + 'static,
+) -> Result<T, Failure> {
+    if has_schema {
+        Ok(schemas.source.work(encode).await?)
+    } else {
+        Ok(encode(&Job::lasting(CALL_MAX)))
+    }
 }
 
 /// The form of a key or a value in JSON.

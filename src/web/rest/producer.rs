@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
-use super::failure::{Failure, check};
+use super::failure::Failure;
+use super::targets::Target;
 use vltava_client::consumer::is_transient;
 use vltava_client::idempotence::{Identity, stored_at};
 use vltava_client::partitioner::partition_of;
@@ -28,8 +29,6 @@ const BATCH_BYTES: usize = 256 << 10;
 const REPLICATION_MS: i32 = 10_000;
 /// How long batches are sent again after errors.
 const RETRIES_MAX: Duration = Duration::from_secs(20);
-/// How long a missing topic is waited for: the broker may be creating it.
-const CREATION_MAX: Duration = Duration::from_secs(2);
 /// How many partitions a producer remembers.
 const SEQUENCES_MAX: usize = 10_000;
 
@@ -58,43 +57,6 @@ pub(super) struct Written {
     /// −1 if the leader had the record already, and has not told where.
     pub(super) offset: Offset,
     pub(super) timestamp: Millis,
-}
-
-/// A topic that the user may see.
-pub(super) struct Target<'a> {
-    name: &'a str,
-    partitions: u32,
-}
-
-impl<'a> Target<'a> {
-    /// Looks a topic up. As for any producer, the broker creates it if its settings and the user's rights allow that.
-    pub(super) async fn find(cluster: &mut Cluster, name: &'a str) -> Result<Self, Failure> {
-        let mut pause = Pause::until(CREATION_MAX);
-        loop {
-            let topics = cluster.metadata(Some(&[name.to_owned()]), true).await?.topics;
-            let topic = topics.first().ok_or_else(|| Failure::missing("The topic"))?;
-            let is_pending =
-                ErrorCode::from_code(topic.error_code).is_some_and(ErrorCode::is_retriable);
-            if !is_pending || !pause.again().await {
-                check(topic.error_code, None)?;
-                return Ok(Self {
-                    name,
-                    partitions: u32::try_from(topic.partitions.len()).unwrap_or(0).max(1),
-                });
-            }
-        }
-    }
-
-    pub(super) fn check_partition(&self, partition: PartitionId) -> Result<PartitionId, Failure> {
-        if u32::try_from(partition).is_ok_and(|partition| partition < self.partitions) {
-            Ok(partition)
-        } else {
-            Err(Failure::new(
-                40402,
-                format!("The topic {} has no partition {partition}.", self.name),
-            ))
-        }
-    }
 }
 
 /// A producer id with its epoch, and how many records it has written to a partition.

@@ -11,8 +11,8 @@ use crate::local_registry::Schemas;
 use crate::rest::body_limits::BoundedList;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
-use crate::rest::payload::{Embedded, Encoder, EncodingMemory};
-use crate::rest::producer::{Outgoing, Target, Written};
+use crate::rest::payload::{Embedded, Encoder, EncodingMemory, run_encoding};
+use crate::rest::producer::{Outgoing, Written};
 use vltava_network::http::Job;
 use vltava_protocol::types::{Millis, Offset, PartitionId};
 use vltava_schemas::catalog::{Choice, Naming, Part};
@@ -73,8 +73,7 @@ pub(super) async fn produce(
     }
 
     let mut client = call.client().await?;
-    let (cluster, producer) = client.parts();
-    let target = Target::find(cluster, topic).await?;
+    let target = client.target(topic).await?;
     for partition in records.iter().filter_map(|record| record.partition.or(partition)) {
         target.check_partition(partition)?;
     }
@@ -86,17 +85,16 @@ pub(super) async fn produce(
         [&keys, &values].map(|encoder| encoder.writer().map(|writer| writer.id));
     let now = call.shared.timestamp();
     let mut memory = EncodingMemory::begin(call.ticket.share.answers());
-    // Encode on a worker thread. `_memory` keeps the memory of the encoded records reserved, within
-    // the user's share, until they are written.
-    let (records, _memory) = schemas
-        .source
-        .work(move |job: &Job| {
-            (encode(&records, &keys, &values, partition, now, &mut memory, job), memory)
-        })
-        .await?;
+    let has_schema = key_id.or(value_id).is_some();
+    // `_memory` keeps the memory of the encoded records reserved, within the user's share, until
+    // they are written.
+    let (records, _memory) = run_encoding(&schemas, has_schema, move |job| {
+        (encode(&records, &keys, &values, partition, now, &mut memory, job), memory)
+    })
+    .await?;
     let records = records?;
 
-    let outcomes = producer.send(cluster, &target, &records).await;
+    let outcomes = client.send(&target, &records).await;
     let is_denied = outcomes
         .iter()
         .any(|outcome| outcome.as_ref().is_err_and(|failure| failure.code == Failure::DENIED));

@@ -24,8 +24,8 @@ use crate::local_registry::Schemas;
 use crate::rest::body_limits::{self, BODY_MAX, BoundedList};
 use crate::rest::call::{Answer, Call, STREAM_MAX, from_json, no_body};
 use crate::rest::failure::Failure;
-use crate::rest::payload::{BASE64, Embedded, Encoder, EncodingMemory};
-use crate::rest::producer::{Outgoing, Target, Written};
+use crate::rest::payload::{BASE64, Embedded, Encoder, EncodingMemory, run_encoding};
+use crate::rest::producer::{Outgoing, Written};
 use crate::rest::time::{self, Time};
 use crate::rest::{CALL_MAX, Shared};
 use vltava_network::http::{Job, Reservation, Share, Upload, check_start, make_room};
@@ -380,8 +380,7 @@ async fn write<'a>(
     }
 
     let mut client = shared.clients.lease(caller).await?;
-    let (cluster, producer) = client.parts();
-    let target = Target::find(cluster, topic).await?;
+    let target = client.target(topic).await?;
     // `_memory` keeps the memory of the encoded records reserved until they are written.
     let (encoded, _memory) = encode_all(shared, caller, topic, records).await?;
 
@@ -398,7 +397,7 @@ async fn write<'a>(
             Err(failure) => descriptions.push(Err(failure)),
         }
     }
-    let mut outcomes = producer.send(cluster, &target, &outgoing).await.into_iter();
+    let mut outcomes = client.send(&target, &outgoing).await.into_iter();
 
     let answers = descriptions.into_iter().map(|parts| {
         let [key, value] = parts?;
@@ -444,7 +443,7 @@ async fn encode_all(
             prepared.push(encoders.prepare(record).await);
         }
 
-        // Encode on a worker thread, which takes the memory's reservation along and gives it back.
+        // A worker thread takes the memory's reservation along, and gives it back.
         let now = shared.timestamp();
         let encoding = move |job: &Job| {
             let run: Vec<Result<Encoded, Failure>> = prepared
@@ -453,7 +452,8 @@ async fn encode_all(
                 .collect();
             (run, memory)
         };
-        let (run, spent) = encoders.schemas.source.work(encoding).await?;
+        let has_schema = !encoders.cache.is_empty();
+        let (run, spent) = run_encoding(&encoders.schemas, has_schema, encoding).await?;
         encoded.extend(run);
         memory = spent;
     }
@@ -531,7 +531,8 @@ impl Encoders<'_> {
             return cached.clone().map(Some);
         }
         let (_, naming, choice) = &key;
-        let writer = self.schemas.writer((self.topic, part), naming, choice, None).await;
+        // The future is large, and each record would copy it.
+        let writer = Box::pin(self.schemas.writer((self.topic, part), naming, choice, None)).await;
         self.held_bytes += writer.as_ref().map_or(0, |writer| writer.bytes_max());
         let encoder = writer.map(|writer| Encoder::Schema(Arc::new(writer))).map_err(Failure::from);
         self.cache.entry(key).or_insert(encoder).clone().map(Some)
