@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use crate::commit_messages::CommitRequest;
 use crate::machine::{Group, GroupMachine};
 use crate::offsets::Committed;
 use crate::records::{self, Entry};
@@ -18,6 +19,7 @@ use crate::request::{GroupReply, GroupRequest};
 use vltava_coordinator::{Decision, Machine, StoredRecord, Ticket};
 use vltava_protocol::types::{Millis, Offset, PartitionId};
 use vltava_protocol::undo::{How, LostOffsets, Position, Restoring};
+use vltava_protocol::wire::messages::offset_commit::OffsetCommitRequest;
 
 /// Stores the offsets that one decision destroys, without blocking. The first argument is the id of
 /// any group of the shard. The returned reference is alive until the offsets are on disk.
@@ -87,6 +89,12 @@ impl GroupMachine {
                 step.reply(ticket, GroupReply::CommitOffsets(response));
                 return step.out;
             }
+            // Consumers without membership commit all day, and destroy nothing.
+            GroupRequest::CommitOffsets { request: ref commit, .. }
+                if !self.may_destroy(commit, sender) =>
+            {
+                return self.decide(ticket, request, now);
+            }
             GroupRequest::CommitOffsets { .. } => How::Reset,
             _ => How::Deleted,
         };
@@ -141,9 +149,7 @@ impl GroupMachine {
                 continue;
             }
 
-            let is_loss = sender.is_admin
-                || sender.undoes.is_some()
-                || !self.is_progress(&group, before, after);
+            let is_loss = !may_be_consumer(sender) || !self.is_progress(&group, before, after);
             let changed = groups.entry(group).or_default();
             changed.is_loss |= is_loss;
             changed.positions.push(Position { after, ..before.position(topic, partition) });
@@ -182,6 +188,18 @@ impl GroupMachine {
         keep(&group, losses)
     }
 
+    /// Whether `commit` could be anything but a consumer's progress.
+    fn may_destroy(&self, commit: &OffsetCommitRequest, sender: &Sender) -> bool {
+        let group = &commit.group_id;
+        !may_be_consumer(sender)
+            || commit.offsets().any(|sent| {
+                self.offsets.get(group, sent.topic, sent.partition).is_some_and(|before| {
+                    before.offset != sent.offset
+                        && !self.is_progress(group, before, Some(sent.offset))
+                })
+            })
+    }
+
     /// Whether replacing `before` with `after` looks like the next commit of a consumer without
     /// membership: it moves forward, and `before` was committed after the last member left.
     fn is_progress(&self, group: &str, before: &Committed, after: Option<Offset>) -> bool {
@@ -192,4 +210,9 @@ impl GroupMachine {
         after > Some(before.offset)
             && left_at.is_none_or(|left_at| before.commit_timestamp > left_at)
     }
+}
+
+/// False for an admin client and for `vltava undo`, whose changes always count as losses.
+const fn may_be_consumer(sender: &Sender) -> bool {
+    !sender.is_admin && sender.undoes.is_none()
 }

@@ -34,6 +34,8 @@ use vltava_protocol::wire::stored::group::{
 
 /// The longest string in a record, in bytes.
 const STRING_LEN_MAX: usize = i16::MAX as usize;
+/// Room for all but the texts in the key or the value of an offset, so that its buffer need not grow.
+const OFFSET_FIELDS_BYTES: usize = 56;
 
 /// Whether a text fits into a record. Every text from a request does.
 pub(super) fn is_writable(text: &str) -> bool {
@@ -298,7 +300,7 @@ pub(super) fn offset(
         value.unknown_tags.push(tag::ORIGIN, &origin.get().to_be_bytes());
     }
 
-    let mut writer = Writer::new();
+    let mut writer = Writer::with_capacity(OFFSET_FIELDS_BYTES + committed.metadata.len());
     writer.i16(version);
     value.encode(&mut writer, version).expect("metadata too long to be written is refused");
     StoredRecord { key: offset_key(group_id, topic, partition), value: Some(writer.freeze()) }
@@ -313,7 +315,7 @@ pub(super) fn offset_tombstone(
 }
 
 fn offset_key(group_id: &str, topic: &str, partition: PartitionId) -> Bytes {
-    let mut writer = Writer::new();
+    let mut writer = Writer::with_capacity(OFFSET_FIELDS_BYTES + group_id.len() + topic.len());
     writer.i16(RecordType::OFFSET_COMMIT.0);
     let key = OffsetCommitKey {
         group: group_id.into(),
