@@ -212,9 +212,22 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
         return Ok(if parsed.has("execute") || plans.len() < act_count { FAILED } else { 0 });
     }
 
+    // Deletions of different topics do not depend on each other, so they are undone together.
+    let deletions = plans.iter().map(|(entry, _)| entry).filter(|entry| entry.is_deletion());
+    let deleted_topics = BTreeSet::from_iter(deletions.map(|entry| &entry.subject));
+    let mut results = Vec::new().into_iter();
+    if plans.len() > 1 && deleted_topics.len() == plans.len() {
+        let all = Vec::from_iter(plans.iter().map(|(_, plan)| plan));
+        results = Plan::execute_together(cluster, &all).await.map_err(failure)?.into_iter();
+    }
+
     let mut done = 0;
-    for (entry, plan) in plans {
-        match plan.execute(cluster).await {
+    for (entry, plan) in &plans {
+        let result = match results.next() {
+            Some(result) => result,
+            None => plan.execute(cluster).await,
+        };
+        match result {
             Ok(steps) => {
                 // The steps that have turned out to be needed besides those that were printed.
                 for step in steps {

@@ -31,6 +31,7 @@ mod share_groups;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -73,6 +74,8 @@ pub struct Survey {
     pub gaps: Vec<String>,
     /// The brokers that run Kafka or an earlier release, and therefore keep nothing.
     unsupported: Vec<NodeId>,
+    /// The cluster's share groups, once a plan has asked for them.
+    share_groups: OnceLock<share_groups::ShareGroups>,
 }
 
 impl Survey {

@@ -247,6 +247,58 @@ impl Plan {
         Box::pin(self.carry_out(cluster))
     }
 
+    /// Carries out plans that each bring back a deleted topic of another name. Returns for each
+    /// what [`Self::execute`] would. A survey reads all that the brokers keep, so one checks them all.
+    pub fn execute_together<'a>(
+        cluster: &'a mut Cluster,
+        plans: &'a [&'a Self],
+    ) -> Pending<'a, Vec<Result<Vec<String>, ClientError>>> {
+        Box::pin(async move {
+            let mut first_rounds = Vec::new();
+            for plan in plans {
+                first_rounds.push(plan.execute_topics(cluster).await);
+            }
+
+            // Without this survey, each plan takes its own.
+            let survey = Survey::take(cluster, None).await.ok();
+            let entries = survey.as_ref().map(Survey::entries).unwrap_or_default();
+            let mut results = Vec::new();
+            for (plan, first_round) in plans.iter().zip(first_rounds) {
+                let entry = entries.iter().find(|entry| entry.id == plan.id);
+                results.push(match first_round {
+                    Ok(()) => plan.finish(cluster, survey.as_ref().zip(entry)).await,
+                    Err(error) => Err(error),
+                });
+            }
+            Ok(results)
+        })
+    }
+
+    /// Does what is left after the first round. `seen` is a survey from after that round, with this
+    /// plan's act in it.
+    async fn finish(
+        &self,
+        cluster: &mut Cluster,
+        seen: Option<(&Survey, &Entry)>,
+    ) -> Result<Vec<String>, ClientError> {
+        if self.topics.iter().all(|topic| topic.request.is_none()) {
+            return Ok(Vec::new());
+        }
+        let planned = match seen {
+            Some((survey, entry)) => {
+                Self::for_entry(cluster, survey, entry, &self.names).await.ok()
+            }
+            None => None,
+        };
+        // A failure or a new doubt may come from the survey's age, so only a fresh survey counts.
+        let is_accepted = |plan: &Self| plan.doubts.iter().all(|doubt| self.doubts.contains(doubt));
+        let newer_plan = match planned.filter(is_accepted) {
+            Some(plan) => plan,
+            None => self.replan(cluster).await?.ok_or_else(no_longer_listed)?,
+        };
+        self.restore_topics(cluster, Some(newer_plan)).await
+    }
+
     /// Returns the tagged fields that mark a request as a step of this undo, so that the brokers do
     /// not list it as another mistake.
     fn signature(&self) -> UnknownTags {
@@ -285,7 +337,22 @@ impl Plan {
             )?;
         }
 
-        self.restore_topics(cluster).await
+        // Until it was set back, a limit may have deleted more records than this plan knows of.
+        // So plan again in that case.
+        let newer_plan = if self.settings.is_some() { self.replan(cluster).await? } else { None };
+        self.restore_topics(cluster, newer_plan).await
+    }
+
+    /// One round of restoring the plan's topics.
+    async fn execute_topics(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
+        for topic in &self.topics {
+            match topic.execute(cluster).await {
+                // Another command has been faster. The next plan finishes its work.
+                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => break,
+                executed => executed?,
+            }
+        }
+        Ok(())
     }
 
     /// Restores the plan's topics, and returns the steps that turned out to be needed besides those
@@ -293,22 +360,16 @@ impl Plan {
     ///
     /// Restoring a topic can leave more to do: if another topic had taken its name, that topic's
     /// records must return under another name next. So each round ends by planning again, until a
-    /// plan has no topic left to create.
-    async fn restore_topics(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
-        // Until it was set back, a limit may have deleted more records than this plan knows of.
-        // So plan again in that case. Without a newer plan, the first round uses this one.
-        let mut newer_plan =
-            if self.settings.is_some() { self.replan(cluster).await? } else { None };
+    /// plan has no topic left to create. Without a `newer_plan`, the first round uses this one.
+    async fn restore_topics(
+        &self,
+        cluster: &mut Cluster,
+        mut newer_plan: Option<Self>,
+    ) -> Result<Vec<String>, ClientError> {
         let mut extra_steps = Vec::new();
         for _ in 0..ROUNDS_MAX {
             let plan = newer_plan.as_ref().unwrap_or(self);
-            for topic in &plan.topics {
-                match topic.execute(cluster).await {
-                    // Another command has been faster. The next plan finishes its work.
-                    Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => break,
-                    executed => executed?,
-                }
-            }
+            plan.execute_topics(cluster).await?;
             // A plan that has no topic to create only checks the result, and so is the last.
             if plan.topics.iter().all(|topic| topic.request.is_none()) {
                 return Ok(extra_steps);
@@ -322,13 +383,7 @@ impl Plan {
                 .cloned()
                 .collect();
             extra_steps.extend(new_steps);
-            newer_plan = self.replan(cluster).await?;
-            if newer_plan.is_none() {
-                return Err(refusal(
-                    "the act is no longer in the list of `vltava undo`, so its undo is not \
-                     proved: check the restored topics",
-                ));
-            }
+            newer_plan = Some(self.replan(cluster).await?.ok_or_else(no_longer_listed)?);
         }
         Err(refusal("others keep changing these topics: run the command again"))
     }
@@ -351,6 +406,13 @@ impl Plan {
             None => Ok(plan),
         }
     }
+}
+
+fn no_longer_listed() -> ClientError {
+    refusal(
+        "the act is no longer in the list of `vltava undo`, so its undo is not proved: check the \
+         restored topics",
+    )
 }
 
 /// Returns a warning if the earlier value of the limit `key` is lower than the present one, so that

@@ -293,8 +293,12 @@ async fn namesake(
     let stem = &name[..name.len().min(STEM_BYTES_MAX)];
     let usual = format!("{stem}-interim");
     let mut asked = vec![name.to_owned(), usual.clone()];
-    asked.extend((2..=INTERIMS_MAX).map(|number| format!("{usual}-{number}")));
-    let topics = cluster.metadata(Some(&asked), false).await?.topics;
+    let mut topics = cluster.metadata(Some(&asked), false).await?.topics;
+    // The numbered names matter only if the usual one is taken.
+    if topics.iter().any(|topic| topic.name.as_ref() == Some(&usual) && topic.error_code == 0) {
+        asked.extend((2..=INTERIMS_MAX).map(|number| format!("{usual}-{number}")));
+        topics = cluster.metadata(Some(&asked), false).await?.topics;
+    }
     let exists = |name: &String| {
         topics.iter().any(|topic| topic.name.as_ref() == Some(name) && topic.error_code == 0)
     };

@@ -1,6 +1,7 @@
 //! Tells which share groups lose their positions with a deleted topic. Their coordinators drop that
 //! state at the deletion, so an undo cannot give it back.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Survey;
@@ -12,19 +13,20 @@ use vltava_protocol::wire::messages::share_group_describe::ShareGroupDescribeReq
 /// The time that a coordinator has for each answer.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 
-impl Plan {
-    /// Adds a warning for the share groups that subscribe to the deleted `topic`, and a line for
-    /// those of which nobody can tell any more whether they have read it.
-    pub(super) async fn name_share_groups(
-        &mut self,
-        cluster: &mut Cluster,
-        survey: &Survey,
-        topic: &str,
-    ) {
+/// The share groups of a cluster. The plans of one survey ask for them only once.
+#[derive(Debug, Default)]
+pub(super) struct ShareGroups {
+    /// The groups with members, each with the topics to which these subscribe.
+    subscriptions: Vec<(String, BTreeSet<String>)>,
+    /// The groups that have no members, or could not be described.
+    unknown: Vec<String>,
+}
+
+impl ShareGroups {
+    async fn ask(cluster: &mut Cluster, survey: &Survey) -> Self {
         let brokers = Vec::from_iter(survey.brokers.keys().copied());
         let request = ListGroupsRequest::default();
-        let mut readers = Vec::new();
-        let mut unknown = Vec::new();
+        let mut groups = Self::default();
         for (broker, answer) in cluster.ask_each(&brokers, &request, ANSWERED_WITHIN).await {
             let listed = answer.map(|response| response.groups).unwrap_or_default();
             let shared =
@@ -34,7 +36,7 @@ impl Plan {
                 continue;
             }
 
-            unknown.extend(group_ids.iter().cloned());
+            groups.unknown.extend(group_ids.iter().cloned());
             let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
             let answers = cluster.ask_each(&[broker], &request, ANSWERED_WITHIN).await;
             let responses = answers.into_iter().filter_map(|(_, answer)| answer.ok());
@@ -42,14 +44,35 @@ impl Plan {
                 if group.members.is_empty() {
                     continue;
                 }
-                unknown.retain(|id| *id != group.group_id);
-                let mut topics =
-                    group.members.iter().flat_map(|member| &member.subscribed_topic_names);
-                if topics.any(|name| name == topic) {
-                    readers.push(group.group_id.clone());
-                }
+                groups.unknown.retain(|id| *id != group.group_id);
+                let topics =
+                    group.members.into_iter().flat_map(|member| member.subscribed_topic_names);
+                groups.subscriptions.push((group.group_id, topics.collect()));
             }
         }
+        groups
+    }
+}
+
+impl Plan {
+    /// Adds a warning for the share groups that subscribe to the deleted `topic`, and a line for
+    /// those of which nobody can tell any more whether they have read it.
+    pub(super) async fn name_share_groups(
+        &mut self,
+        cluster: &mut Cluster,
+        survey: &Survey,
+        topic: &str,
+    ) {
+        let groups = match survey.share_groups.get() {
+            Some(groups) => groups,
+            None => {
+                let asked = ShareGroups::ask(cluster, survey).await;
+                survey.share_groups.get_or_init(|| asked)
+            }
+        };
+        let subscribers = groups.subscriptions.iter().filter(|(_, topics)| topics.contains(topic));
+        let readers = Vec::from_iter(subscribers.map(|(group, _)| group.as_str()));
+        let unknown = &groups.unknown;
 
         let advice = "They begin anew as share.auto.offset.reset says, by default after the \
                       restored records. `vltava share-groups --reset-offsets` moves a stopped group";
