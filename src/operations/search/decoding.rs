@@ -1,7 +1,7 @@
 //! Decides the records whose match depends on a schema: fetches the schemas, and decodes where the
 //! registry's source runs slow work.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::mem::take;
 
 use super::{Findings, Search, Undecided};
@@ -22,7 +22,7 @@ pub struct Decoder<'a, S> {
     topic: &'a str,
     readers: Readers,
     /// The schemas that `readers` has, or has failed to get.
-    known: HashSet<(Part, SchemaId)>,
+    known: BTreeSet<(Part, SchemaId)>,
     /// The first failure of the registry itself, as opposed to a missing or forbidden schema.
     pub(crate) outage: Option<Refusal>,
 }
@@ -30,7 +30,7 @@ pub struct Decoder<'a, S> {
 impl<'a, S: Source> Decoder<'a, S> {
     /// A decoder that has no schemas yet.
     pub fn new(catalog: &'a Catalog<S>, topic: &'a str) -> Self {
-        Self { catalog, topic, readers: Readers::default(), known: HashSet::new(), outage: None }
+        Self { catalog, topic, readers: Readers::default(), known: BTreeSet::new(), outage: None }
     }
 
     /// Returns the labels of those `records` that meet the conditions, in their order.
@@ -56,8 +56,10 @@ impl<'a, S: Source> Decoder<'a, S> {
                 self.known.clear();
             }
 
-            for (part, id) in record.schemas() {
-                self.learn(part, id).await;
+            if needs_schema {
+                for (part, id) in record.schemas() {
+                    self.learn(part, id).await;
+                }
             }
             work_bytes += record.bytes();
             work.push((label, record));

@@ -124,11 +124,12 @@ impl Undecided<'_> {
     /// Copies what it borrows from the record.
     pub fn into_owned(self) -> Undecided<'static> {
         let owned = |bytes: Cow<'_, [u8]>| Cow::Owned(bytes.into_owned());
-        let pieces = self.pieces.map(|piece| {
+        let own = |piece: Option<Piece<'_>>| {
             let Piece { part, schema, header, data } = piece?;
             Some(Piece { part, schema, header: header.map(owned), data: owned(data) })
-        });
-        Undecided { pieces, missing_texts: self.missing_texts }
+        };
+        let [key, value] = self.pieces;
+        Undecided { pieces: [own(key), own(value)], missing_texts: self.missing_texts }
     }
 
     /// The schemas that [`Search::decide`] needs.
@@ -208,7 +209,7 @@ impl Search {
         for (index, text) in texts.iter().enumerate() {
             missing_texts |= u32::from(!self.is_stored_in(text, record)) << index;
         }
-        let pieces = [Part::Key, Part::Value].map(|part| {
+        let piece = |part| {
             let may_have_text = missing_texts != 0 && conditions.within.has(part);
             if !may_have_text && !self.has_fields(part) {
                 return None;
@@ -218,9 +219,9 @@ impl Search {
             let frame = Frame::find(header, data).filter(|_| !is_internal_topic(topic));
             let schema = frame.map(|frame| frame.id);
             Some(Piece { part, schema, header: header.map(Cow::Borrowed), data: data.into() })
-        });
+        };
 
-        let undecided = Undecided { pieces, missing_texts };
+        let undecided = Undecided { pieces: [piece(Part::Key), piece(Part::Value)], missing_texts };
         let is_decoded =
             |piece: &Piece<'_>| piece.schema.is_some() && piece.data.len() <= means.bytes_max;
         if means.has_registry && undecided.pieces.iter().flatten().any(is_decoded) {

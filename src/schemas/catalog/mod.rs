@@ -126,7 +126,7 @@ pub fn referred_subject(referrer: &str, subject: &str) -> String {
 }
 
 /// The part of a record that has a schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
     /// The record's key.
     Key,

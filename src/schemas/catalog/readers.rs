@@ -3,7 +3,7 @@
 //! Each context of a registry counts its own ids. So an id is looked up, and kept, together with the topic and the
 //! part of the record: the registry finds the context by their subject.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use super::{Catalog, HELD_BYTES_MAX, Part, Refusal, Source};
@@ -30,11 +30,12 @@ struct Reader {
     qualified_subject: Option<Arc<str>>,
 }
 
-type TopicReaders = HashMap<(Part, SchemaId), Result<Reader, Refusal>>;
+/// Each record asks these maps. They mostly have one entry, which a tree finds sooner than a hash.
+type TopicReaders = BTreeMap<(Part, SchemaId), Result<Reader, Refusal>>;
 
 /// The fetched schemas for decoding, by topic and id, or the reasons why they are missing.
 #[derive(Clone, Default)]
-pub struct Readers(HashMap<String, TopicReaders>);
+pub struct Readers(BTreeMap<String, TopicReaders>);
 
 impl Readers {
     /// Fetches and parses the schema that `id` means in the keys or values of a topic, and stores
@@ -73,7 +74,7 @@ impl Readers {
 
     /// Whether the fetched schemas take too much memory to fetch more. One record's key and value schemas always fit.
     pub fn is_full(&self) -> bool {
-        let readers = || self.0.values().flat_map(HashMap::values);
+        let readers = || self.0.values().flat_map(BTreeMap::values);
         let mut seen = HashSet::new();
         let schemas = readers()
             .flatten()
