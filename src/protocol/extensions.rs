@@ -13,7 +13,8 @@ pub mod tag {
     /// In DescribeQuorum, beside `REPORT`: asks for the problems of the other controllers too. The response has the
     /// tagged fields of each in its entry among the voters.
     pub const STANDBYS: u32 = 30_402;
-    /// Empty, in DescribeQuorum between controllers: asks only for the receiver's problems.
+    /// Empty, in DescribeQuorum between controllers: asks only for the receiver's problems. In
+    /// ListPartitionReassignments: asks for what the receiver knows, also without a controller.
     pub const OWN_REPORT: u32 = 30_403;
     /// In DescribeLogDirs between brokers: asks what groups have not read, and returns that ([`crate::unread`]).
     pub const UNREAD: u32 = 30_404;

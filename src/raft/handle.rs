@@ -378,7 +378,7 @@ impl Quorum {
     /// The high watermark to report to other nodes. A new leader reports −1 until a record of its
     /// own epoch is committed: its earlier value may be lower than theirs, and it cannot change
     /// voters yet.
-    fn reported_high_watermark(&self) -> Offset {
+    pub fn reported_high_watermark(&self) -> Offset {
         let committed = self.high_watermark();
         if committed > self.0.epoch_start.load(Ordering::Acquire) { committed } else { -1 }
     }

@@ -7,15 +7,18 @@ import json
 import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from subprocess import CompletedProcess
 
 import pytest
+from confluent_kafka import KafkaError
 
 from support.access import Console
 from support.masked_site import MaskedSite
+from support.messages import Connection
 from support.node import until
+from support.tiered_cluster import Cluster
 from support.web import tool
 
 HEALTHY, DEGRADED, FAILING, UNKNOWN = range(4)
@@ -154,3 +157,35 @@ def test_a_broker_that_does_not_answer_makes_nothing_safe_and_is_no_outage(tmp_p
         for result in harmful:
             assert result.returncode == 1 and "is safe" not in result.stdout, result
         assert not restarted.exists()
+
+
+def test_a_broker_that_is_behind_the_controller_lists_no_reassignments_as_over(tmp_path: Path) -> None:
+    roles = {1: "broker", 2: "broker", 3: "broker", 11: "controller"}
+    settings = {"remote.log.storage.system.enable": "false"}
+    cluster = Cluster(tmp_path, 3, settings | {"broker.session.timeout.ms": 60_000}, roles)
+    _, behind, target, controller = cluster.servers.values()
+    try:
+        for server in cluster.servers.values():
+            server.start()
+        for broker in cluster.brokers:
+            broker.until_listening(broker.port)
+            cluster.until_up(broker.id)
+        topic = cluster.create([1], settings={})
+        # The move cannot end without its target.
+        target.kill()
+
+        with closing(Connection(behind.port)) as peer:
+            behind.process.send_signal(signal.SIGSTOP)
+            move = {"name": topic.name, "partitions": [{"partition_index": 0, "replicas": [3]}]}
+            assert cluster.ask("AlterPartitionReassignments", 0, {"topics": [move]})["error_code"] == 0
+            peer.send("ListPartitionReassignments", 0, {"topics": None})
+            behind.process.send_signal(signal.SIGCONT)
+            assert [it["name"] for it in peer.receive("ListPartitionReassignments", 0)["topics"]] == [topic.name]
+
+            controller.kill()
+            unproved = peer.ask("ListPartitionReassignments", 0, {"topics": None, "timeout_ms": 200})
+            assert unproved["error_code"] == KafkaError.REQUEST_TIMED_OUT
+        # A description needs no controller.
+        assert "Adding Replicas: 3" in tool("topics", "--describe", "-b", behind.address).stdout
+    finally:
+        cluster.end()

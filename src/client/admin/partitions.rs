@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::offsets::list_offsets;
 use crate::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition, by_topic};
 use vltava_protocol::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -58,8 +59,26 @@ pub async fn reassignments(
     timeout_ms: i32,
 ) -> Result<Vec<(TopicPartition, Moving)>, ClientError> {
     let request = ListPartitionReassignmentsRequest { timeout_ms, ..Default::default() };
+    list_reassignments(cluster, &request).await
+}
+
+/// The reassignments that a broker knows of, to explain its description of topics. A broker of
+/// Vltava answers that without a controller too.
+pub async fn known_reassignments(
+    cluster: &mut Cluster,
+) -> Result<Vec<(TopicPartition, Moving)>, ClientError> {
+    let mut request =
+        ListPartitionReassignmentsRequest { timeout_ms: super::TIMEOUT_MS, ..Default::default() };
+    request.unknown_tags.push(tag::OWN_REPORT, &[]);
+    list_reassignments(cluster, &request).await
+}
+
+async fn list_reassignments(
+    cluster: &mut Cluster,
+    request: &ListPartitionReassignmentsRequest,
+) -> Result<Vec<(TopicPartition, Moving)>, ClientError> {
     let mut ongoing = Vec::new();
-    for topic in cluster.call(&request).await?.topics {
+    for topic in cluster.call(request).await?.topics {
         ongoing.extend(topic.partitions.into_iter().map(|partition| {
             let adding = partition.adding_replicas;
             let removing = partition.removing_replicas;
@@ -80,7 +99,7 @@ pub async fn reassignments_in(
     if partitions.all(|partition| partition.isr_nodes.len() == partition.replica_nodes.len()) {
         return BTreeMap::new();
     }
-    reassignments(cluster, super::TIMEOUT_MS).await.unwrap_or_default().into_iter().collect_map()
+    known_reassignments(cluster).await.unwrap_or_default().into_iter().collect_map()
 }
 
 /// The lowest replication factor among the partitions of `topic`. One that is `moving` counts with its

@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 use super::options::{Options, PARTITION_FILTERS};
 use super::topics;
 use crate::hash_order;
+use vltava_client::admin::partitions;
 use vltava_client::admin::settings::{self, Scope, TOPIC};
-use vltava_client::admin::{TIMEOUT_MS, partitions};
 use vltava_client::{ClientError, Cluster};
 use vltava_config::describe::ConfigSource;
 use vltava_protocol::error::ErrorCode;
@@ -257,8 +257,7 @@ async fn add_configs(cluster: &mut Cluster, topics: &mut [Topic]) -> Result<(), 
 async fn add_reassignments(cluster: &mut Cluster, topics: &mut [Topic]) {
     let mut topics =
         topics.iter_mut().map(|topic| (topic.name.clone(), topic)).collect::<BTreeMap<_, _>>();
-    for (place, moving) in partitions::reassignments(cluster, TIMEOUT_MS).await.unwrap_or_default()
-    {
+    for (place, moving) in partitions::known_reassignments(cluster).await.unwrap_or_default() {
         let topic = topics.get_mut(&place.topic);
         let mut candidates = topic.into_iter().flat_map(|topic| &mut topic.partitions);
         if let Some(partition) = candidates.find(|partition| partition.index == place.partition) {

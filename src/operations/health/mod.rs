@@ -175,7 +175,7 @@ async fn read_topics(cluster: &mut Cluster, seen: &mut ClusterState) -> Result<(
         return Ok(());
     }
 
-    let ongoing = match admin::partitions::reassignments(cluster, admin::TIMEOUT_MS).await {
+    let ongoing = match admin::partitions::known_reassignments(cluster).await {
         // The active controller has just changed. New replicas count as missing until the next survey.
         Err(ClientError::Api(_)) => Vec::new(),
         ongoing => ongoing?,

@@ -9,15 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::context::Call;
+use vltava_client::admin::quorum;
 use vltava_controller::client::Origin;
 use vltava_controller::handle::ControllerHandle;
 use vltava_controller::requests::{Exchange, RequestContext, Rights};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::Principal;
-use vltava_protocol::types::Millis;
+use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::message::Request;
 use vltava_quotas::Mutations;
+use vltava_runtime::pause::Pause;
 
 /// The timeout for requests that have none of their own.
 const TIMEOUT_MS: i32 = 30_000;
@@ -135,6 +137,46 @@ fn origin<'a>(call: &'a Call, principal: &'a Principal, version: i16) -> Origin<
         correlation_id: call.correlation_id,
         version,
     }
+}
+
+/// Waits until this node's metadata holds all that the active controller has committed by now. The
+/// client needs Describe on the cluster. A `timeout_ms` that allows no time counts as none.
+pub(crate) async fn catch_up(call: &Call, timeout_ms: i32) -> Result<(), ErrorCode> {
+    let timeout_ms = if timeout_ms > 0 { timeout_ms } else { TIMEOUT_MS };
+    let time = Duration::from_millis(timeout_ms.unsigned_abs().into());
+    let catching_up = async {
+        let mut pause = Pause::until(time);
+        let end = loop {
+            match committed_end(call, timeout_ms).await? {
+                Some(end) => break end,
+                None if pause.again().await => {}
+                None => return Err(ErrorCode::RequestTimedOut),
+            }
+        };
+        let mut shown = call.context.shown.subscribe();
+        let caught_up = shown.wait_for(|offset| *offset >= end - 1).await;
+        caught_up.map(drop).map_err(|_| ErrorCode::UnknownServerError)
+    };
+    tokio::time::timeout(time, catching_up).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+}
+
+/// The high watermark of the metadata log, as its leader reports it. A new one does not know it yet.
+async fn committed_end(call: &Call, timeout_ms: i32) -> Result<Option<Offset>, ErrorCode> {
+    let own = &call.context.quorum;
+    if call.session.kind == ListenerKind::Controller
+        || own.leader_and_epoch().leader_id == Some(call.context.node_id)
+    {
+        return Ok(Some(own.reported_high_watermark()).filter(|end| *end >= 0));
+    }
+
+    // If this node is elected meanwhile, the empty response leads to another attempt.
+    let local = async |_: &ControllerHandle| Ok(Default::default());
+    let response = by_controller(call, &quorum::request(), timeout_ms, local).await?;
+    if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+        return Err(ErrorCode::ClusterAuthorizationFailed);
+    }
+    let described = quorum::described(response).ok();
+    Ok(described.map(|log| log.high_watermark).filter(|end| *end >= 0))
 }
 
 /// Waits until this broker's metadata holds everything that is committed now.

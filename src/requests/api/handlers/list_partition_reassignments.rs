@@ -1,11 +1,16 @@
 //! ListPartitionReassignments (46), version 0: lists the partitions that are being moved, from this node's metadata
 //! (KIP-455).
+//!
+//! People retire a broker once the list is empty, so it must have each move that was begun before
+//! the request. Kafka forwards the request for that. Here the node catches up with the controller
+//! first, so that its later Metadata responses agree with the list too. REQUEST_TIMED_OUT: it could not.
 
 use crate::api::context::Call;
-use crate::api::{dedup, permissions};
+use crate::api::{dedup, forward, permissions};
 use vltava_metadata::Image;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::error::ApiError;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
@@ -18,6 +23,9 @@ pub(crate) async fn handle(
     request: ListPartitionReassignmentsRequest,
 ) -> Result<ListPartitionReassignmentsResponse, ApiError> {
     call.check_cluster_with_message(&permissions::LIST_REASSIGNMENTS).await?;
+    if request.unknown_tags.get(tag::OWN_REPORT).is_none() {
+        forward::catch_up(&call, request.timeout_ms).await?;
+    }
     let topics = answer(&call.context.image(), request.topics);
     Ok(ListPartitionReassignmentsResponse { topics, error_message: None, ..Default::default() })
 }
