@@ -1,5 +1,5 @@
 //! Measures a whole node over loopback: single requests, pipelined requests, a waiting reader, a wide fetch,
-//! questions about many partitions, a start.
+//! questions about many partitions, offset commits, records over HTTP, a start.
 //!
 //! The node is its own process, started from the bench profile's binary.
 //! `VLTAVA_BENCH_DIR` chooses the disk.
@@ -8,6 +8,8 @@ mod peer;
 mod process;
 mod scratch;
 
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -17,10 +19,14 @@ use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_protocol::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use vltava_protocol::wire::messages::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 
 use peer::{Peer, batch, frame, produce};
 use process::Process;
@@ -71,6 +77,18 @@ fn fetch(topic_id: Uuid, offset: i64, max_bytes: i32, max_wait_ms: i32) -> Fetch
     }
 }
 
+/// The ListOffsets request for `timestamp` in the first `count` partitions of a topic.
+fn offsets_at(topic: &str, count: i32, timestamp: i64) -> Bytes {
+    let partitions = (0..count).map(|partition_index| ListOffsetsPartition {
+        partition_index,
+        timestamp,
+        ..Default::default()
+    });
+    let name = topic.to_owned();
+    let topic = ListOffsetsTopic { name, partitions: partitions.collect(), ..Default::default() };
+    frame(&ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() }, 9)
+}
+
 fn one_at_a_time(c: &mut Criterion) {
     let dir = scratch();
     let node = Node::start(dir.path());
@@ -93,6 +111,7 @@ fn one_at_a_time(c: &mut Criterion) {
     );
     exchange("produce 1 KB", frame(&produce(topic_id, 0, &batch(1_000)), 13));
     exchange("fetch 1 KB", frame(&fetch(topic_id, 2, 1_100, 0), 17));
+    exchange("offset by time", offsets_at("one", 1, 1));
     group.finish();
 }
 
@@ -193,17 +212,7 @@ fn idle_partitions(c: &mut Criterion) {
     let topic_id = peer.create("idle", vec![vec![1]; count as usize]);
     peer.produce_when_led(topic_id, 0);
 
-    let offsets = |timestamp| {
-        let partitions = (0..count).map(|partition_index| ListOffsetsPartition {
-            partition_index,
-            timestamp,
-            ..Default::default()
-        });
-        let name = "idle".to_owned();
-        let topic =
-            ListOffsetsTopic { name, partitions: partitions.collect(), ..Default::default() };
-        frame(&ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() }, 9)
-    };
+    let offsets = |timestamp| offsets_at("idle", count, timestamp);
     let sizes = frame(&DescribeLogDirsRequest { topics: None, ..Default::default() }, 4);
 
     let mut group = c.benchmark_group("idle partitions");
@@ -218,6 +227,70 @@ fn idle_partitions(c: &mut Criterion) {
             b.iter(|| {
                 peer.send(&frame);
                 peer.receive().len()
+            });
+        });
+    }
+    group.finish();
+}
+
+/// The commits of a consumer that assigns itself 50 partitions.
+fn commits(c: &mut Criterion) {
+    let dir = scratch();
+    let node = Node::start(dir.path());
+    let mut peer = node.connect();
+    let topic_id = peer.create("read", vec![vec![1]; 50]);
+    let mut committed_offset = 0;
+    let mut commit = |peer: &mut Peer| {
+        committed_offset += 1;
+        let partitions = (0..50).map(|partition_index| OffsetCommitRequestPartition {
+            partition_index,
+            committed_offset,
+            ..Default::default()
+        });
+        let partitions = partitions.collect();
+        let topics = vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }];
+        let request = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
+        peer.ask(&request, 10).topics[0].partitions[0].error_code
+    };
+
+    let end = Instant::now() + Duration::from_secs(60);
+    while commit(&mut peer) != 0 {
+        assert!(Instant::now() < end, "the group has no coordinator");
+        peer.ask(&FindCoordinatorRequest { key: "g".into(), ..Default::default() }, 3);
+    }
+    c.bench_function("commit 50 offsets", |b| b.iter(|| assert_eq!(commit(&mut peer), 0)));
+}
+
+/// Calls of the REST proxy over one connection.
+fn rest_produce(c: &mut Criterion) {
+    let dir = scratch();
+    let address = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
+    let address = address.expect("a free port");
+    let listener = format!("schema.registry.listener={address}");
+    let node = Node(Process::start(dir.path(), 1, &[SETTINGS[0], SETTINGS[1], &listener]));
+    node.topic("posted");
+    let mut socket = TcpStream::connect(address).expect("the listener");
+
+    let mut group = c.benchmark_group("REST produce");
+    for count in [1, 100] {
+        let record = serde_json::json!({"value": {"note": "x".repeat(200)}});
+        let body = serde_json::json!({"records": vec![record; count]}).to_string();
+        let call = format!(
+            "POST /topics/posted HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\
+             Content-Type: application/vnd.kafka.json.v2+json\r\n\r\n{body}",
+            body.len()
+        );
+        group.throughput(Throughput::Elements(count as u64));
+        group.bench_function(format!("{count} a call"), |b| {
+            b.iter(|| {
+                socket.write_all(call.as_bytes()).expect("an open connection");
+                let mut answer = Vec::new();
+                while !answer.ends_with(b"\"value_schema_id\":null}") {
+                    let mut piece = [0; 16 << 10];
+                    let len = socket.read(&mut piece).expect("an answer");
+                    answer.extend_from_slice(&piece[..len]);
+                    assert!(len > 0 && answer.starts_with(b"HTTP/1.1 200"), "the call has failed");
+                }
             });
         });
     }
@@ -244,5 +317,15 @@ fn start(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, one_at_a_time, full_pipes, long_poll, wide_fetch, idle_partitions, start);
+criterion_group!(
+    benches,
+    one_at_a_time,
+    full_pipes,
+    long_poll,
+    wide_fetch,
+    idle_partitions,
+    commits,
+    rest_produce,
+    start
+);
 criterion_main!(benches);

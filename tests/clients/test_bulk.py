@@ -18,6 +18,8 @@ from confluent_kafka import Producer
 
 from support.messages import Connection, Fields
 from support.node import Node, binary, free_ports, until
+from support.nodes import Member
+from support.tiered_cluster import BEGIN, Cluster
 from support.web import RegistryNode, tool
 
 PARTITIONS = 120
@@ -86,19 +88,20 @@ def file_calls(node: Node, topic: str) -> Iterator[list[str]]:
         calls += [line for line in reading.result() if f"/{topic}-" in line]
 
 
-def sleeps(node: Node, action: Callable[[], object]) -> int:
-    """How often the node's threads wait during `action`. A trip to another thread makes two of them wait."""
+def sleeps(node: Node | Member, action: Callable[[], object], thread: str = "") -> int:
+    """How often the threads whose names begin so wait during `action`. A trip to another thread makes two wait."""
 
     def so_far() -> dict[Path, int]:
         counts = {}
         for status in Path(f"/proc/{node.process.pid}/task").glob("*/status"):
             with suppress(OSError):
-                counts[status] = int(re.findall(r"\bvoluntary_ctxt_switches:\s+(\d+)", status.read_text())[0])
+                if (text := status.read_text()).startswith(f"Name:\t{thread}"):
+                    counts[status] = int(re.findall(r"\bvoluntary_ctxt_switches:\s+(\d+)", text)[0])
         return counts
 
     before = so_far()
     action()
-    return sum(count - before.get(thread, 0) for thread, count in so_far().items())
+    return sum(count - before.get(status, 0) for status, count in so_far().items())
 
 
 def ask_about_idle(peer: Connection) -> None:
@@ -153,6 +156,27 @@ def test_questions_about_many_partitions_need_no_trip_for_each(own_node: Node) -
         assert b"value" in peer.receive("Fetch", 12)["responses"][0]["partitions"][7]["records"]
         assert offsets(peer, "idle", LATEST) == {(0, 0), (0, 1)}
         assert len(sizes(peer, "idle")) == 2
+
+
+def test_small_records_and_single_searches_cross_few_threads(tmp_path: Path) -> None:
+    # A node with two cores and one disk.
+    settings = {"remote.log.storage.system.enable": "false", "serving.threads": 1, "log.dir.threads": 1}
+    cluster = Cluster(tmp_path, 2, settings | {"replica.fetch.wait.max.ms": 5000})
+    for server in cluster.brokers:
+        server.settings["log.dirs"] = cluster.log_dirs(server.id)[0]
+        server.configure()
+    leader, follower = cluster.brokers
+    try:
+        topic = cluster.start().create([1, 2], settings={"retention.ms": -1}).produce(0, 1)
+        assert sleeps(follower, lambda: topic.produce(1, 301), "serving") < 100
+
+        def search() -> None:
+            assert [topic.offset(BEGIN + 1000 * number, 1) for number in range(ITEMS)] == list(range(ITEMS))
+
+        # The node's timers use the blocking pool too, so the best of several attempts counts.
+        assert min(sleeps(leader, search, "tokio") for _ in range(5)) < ITEMS / 2
+    finally:
+        cluster.end()
 
 
 class Site(RegistryNode):
@@ -219,6 +243,42 @@ def test_apply_sends_few_requests_and_names_what_is_refused(site: Site) -> None:
     exported = yaml.safe_load(site.do("export").stdout)
     assert exported["tenants"] == tenants
     assert "would exceed" in site.do("topics", "--create", "--topic", "t7.b", code=1).stderr
+
+
+def test_rest_looks_a_topic_up_again_only_after_a_change(site: Site) -> None:
+    def post(partition: int) -> int:
+        body = {"records": [{"value": "YQ==", "partition": partition}]}
+        return site.web.call("POST", "/topics/posted", body, "binary").status
+
+    def look_ups() -> int:
+        [series] = requests("Metadata")
+        before = site.count(series)
+        assert {post(0) for _ in range(5)} == {200}
+        return site.count(series) - before
+
+    site.do("topics", "--create", "--topic", "posted", "--partitions", "1")
+    # The metadata changes twice a second even at rest, so the best of several attempts counts.
+    until("five calls need less than five look-ups", lambda: look_ups() < 5)
+    assert post(1) == 404
+    site.do("topics", "--alter", "--topic", "posted", "--partitions", "2")
+    described = partial(site.do, "topics", "--describe", "--topic", "posted")
+    until("the node shows both", lambda: "PartitionCount: 2" in described().stdout)
+    assert post(1) == 200
+
+
+def test_many_deleted_topics_return_with_few_surveys(site: Site) -> None:
+    names = [f"gone-{number}" for number in range(20)]
+    for name in names:
+        site.web.create(name)
+        site.web.ok("POST", f"/topics/{name}", {"records": [{"value": name}]}, "string")
+    site.do("topics", "--delete", "--topic", "gone-.*")
+    until("all are listed", lambda: site.do("undo").stdout.count("with 1 record") == len(names))
+
+    # A survey asks by DescribeLogDirs, and again while a broker has not caught up.
+    with site.at_most(len(names) - 1, *requests("DescribeLogDirs", "ListGroups")):
+        site.do("undo", "--deleted-topics", "gone-.*", "--execute")
+    read = site.do("console-consumer", "--include", "gone-.*", "--from-beginning", "--max-messages", str(len(names)))
+    assert sorted(read.stdout.split()) == sorted(names)
 
 
 def test_a_change_of_a_setting_logs_no_other(site: Site) -> None:
