@@ -257,7 +257,7 @@ def test_rest_looks_a_topic_up_again_only_after_a_change(site: Site) -> None:
         return site.count(series) - before
 
     site.do("topics", "--create", "--topic", "posted", "--partitions", "1")
-    # The metadata changes twice a second even at rest, so the best of several attempts counts.
+    # An answer serves for a second at most, so the best of several attempts counts.
     until("five calls need less than five look-ups", lambda: look_ups() < 5)
     assert post(1) == 404
     site.do("topics", "--alter", "--topic", "posted", "--partitions", "2")
