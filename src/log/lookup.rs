@@ -228,7 +228,7 @@ fn find(
             value_size: -1,
         };
         let is_wanted = wanted(&stand_in);
-        // A thread that must not wait for the disk must not work for long either.
+        // A serving thread must not work for long either. Within `cached_only`, `may_wait` ends the search.
         let is_large = is_wanted && located.header.size_in_bytes() > SHORT_BYTES_MAX;
         if is_large || passed > SHORT_BATCHES_MAX {
             page_cache::may_wait().map_err(Error::from)?;

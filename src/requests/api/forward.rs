@@ -140,7 +140,7 @@ fn origin<'a>(call: &'a Call, principal: &'a Principal, version: i16) -> Origin<
 }
 
 /// Waits until this node's metadata holds all that the active controller has committed by now. The
-/// client needs Describe on the cluster. A `timeout_ms` that allows no time counts as none.
+/// client needs Describe on the cluster. Without a positive `timeout_ms`, [`TIMEOUT_MS`] applies.
 pub(crate) async fn catch_up(call: &Call, timeout_ms: i32) -> Result<(), ErrorCode> {
     let timeout_ms = if timeout_ms > 0 { timeout_ms } else { TIMEOUT_MS };
     let time = Duration::from_millis(timeout_ms.unsigned_abs().into());
@@ -160,7 +160,8 @@ pub(crate) async fn catch_up(call: &Call, timeout_ms: i32) -> Result<(), ErrorCo
     tokio::time::timeout(time, catching_up).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
 }
 
-/// The high watermark of the metadata log, as its leader reports it. A new one does not know it yet.
+/// The high watermark of the metadata log, as its leader reports it. `None` means that the caller
+/// should ask again: a new leader does not know it yet.
 async fn committed_end(call: &Call, timeout_ms: i32) -> Result<Option<Offset>, ErrorCode> {
     let own = &call.context.quorum;
     if call.session.kind == ListenerKind::Controller

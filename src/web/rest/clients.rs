@@ -33,7 +33,7 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 /// Everything that a connection's permissions depend on: name, delegation token, groups and address.
 type Key = (String, bool, Groups, IpAddr);
 
-/// What one call at a time works with.
+/// A set of connections to the brokers, with the state of its producer. One call uses it at a time.
 struct Client {
     cluster: Cluster,
     targets: Targets,
