@@ -185,7 +185,10 @@ def test_a_broker_that_is_behind_the_controller_lists_no_reassignments_as_over(t
             controller.kill()
             unproved = peer.ask("ListPartitionReassignments", 0, {"topics": None, "timeout_ms": 200})
             assert unproved["error_code"] == KafkaError.REQUEST_TIMED_OUT
-        # A description needs no controller.
+        # A description and a plan need no controller.
         assert "Adding Replicas: 3" in tool("topics", "--describe", "-b", behind.address).stdout
+        (file := tmp_path / "topics.json").write_text(json.dumps({"topics": [{"topic": topic.name}], "version": 1}))
+        generate = ("--generate", "--topics-to-move-json-file", file, "--broker-list", "2")
+        assert '"replicas":[3]' in tool("reassign-partitions", "-b", behind.address, *generate).stdout
     finally:
         cluster.end()

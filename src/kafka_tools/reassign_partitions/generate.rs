@@ -2,12 +2,13 @@
 
 use super::{Assignment, LogDirs, files, joined, state};
 use vltava_client::Cluster;
+use vltava_client::admin::partitions::known_reassignments;
 use vltava_metadata::placement::{UsableBroker, place};
 use vltava_protocol::java;
 use vltava_protocol::random::Random;
 use vltava_protocol::types::{NodeId, TopicPartition, by_topic};
 use vltava_tools::options::{Exception, Given};
-use vltava_tools::{reassignments, say, tool, user_file};
+use vltava_tools::{say, tool, user_file};
 
 /// Prints the current assignment of the topics in the file, and a proposal that uses the running
 /// brokers of `--broker-list`.
@@ -18,7 +19,7 @@ pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(),
     let mut current = state::assignment_of(cluster, &topics).await?;
     // A partition that moves has further replicas only for a while. A user who may not list the moves
     // still gets a plan.
-    for (partition, moving) in reassignments::ongoing(cluster).await.unwrap_or_default() {
+    for (partition, moving) in known_reassignments(cluster).await.unwrap_or_default() {
         current.entry(partition).and_modify(|replicas| *replicas = moving.target());
     }
 
