@@ -57,7 +57,7 @@ pub struct Settings {
     pub client_software_name: &'static str,
     /// Why the client fetches records.
     pub purpose: Purpose,
-    /// The time limit of the connection attempt, in milliseconds.
+    /// How long a node may take to accept a connection, in milliseconds.
     pub connect_timeout_ms: u64,
     /// The time limit of a response, in milliseconds.
     pub request_timeout_ms: u64,
@@ -179,6 +179,9 @@ impl Connection {
                 .map_err(|_| timed_out())?
                 .map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
 
+        // The kernel accepts a connection, but a busy node and perhaps its identity provider must answer a login. If
+        // that had less time than a request, a slow login would be given up at every attempt.
+        let wait = wait.max(Duration::from_millis(settings.request_timeout_ms));
         // `used_up_at` is when the connection should be replaced, because its login will expire.
         let protected = settings.route.security.protect(stream, address, &settings.client_id);
         let (stream, used_up_at) = timeout(wait, protected).await.map_err(|_| timed_out())??;

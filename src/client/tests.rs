@@ -10,7 +10,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::admin::groups;
-use crate::{ClientError, Cluster, Connection, Settings, offsets, testing};
+use crate::{
+    ClientError, Cluster, Connection, Protection, Route, Security, Settings, offsets, testing,
+};
+use vltava_network::sasl::{Login, Mechanism};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
 use vltava_protocol::wire::api_key::ApiKey;
@@ -27,6 +30,8 @@ use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
 };
 use vltava_protocol::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
+use vltava_protocol::wire::messages::sasl_authenticate::SaslAuthenticateRequest;
+use vltava_protocol::wire::messages::sasl_handshake::SaslHandshakeRequest;
 
 async fn read(stream: &mut TcpStream) -> Option<(RequestHeader, Reader)> {
     let size = stream.read_i32().await.ok()?;
@@ -122,6 +127,36 @@ fn silence_is_a_timeout_and_leaves_the_connection_usable() {
         assert!(matches!(first, Err(ClientError::Timeout(_))), "{first:?}");
         let second = connection.ask(&heartbeat("2")).await;
         assert_eq!(second.expect("an answer").throttle_time_ms, 2);
+    });
+}
+
+#[test]
+fn a_login_may_take_longer_than_a_node_may_take_to_accept_the_connection() {
+    run(async {
+        let settings = |_: Mechanism, key: &str| {
+            let module = r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";"#;
+            (key == "sasl.jaas.config").then(|| module.to_owned())
+        };
+        let login = Login::load(Mechanism::Plain, &settings).expect("a login");
+        let security = Security::new(Protection { tls: None, login: Some(Arc::new(login)) });
+        let route = Route { security, ..Route::default() };
+        let settings = Settings { connect_timeout_ms: 500, route, ..Settings::default() };
+
+        let node = testing::serve(&[], |asked| match asked.key {
+            ApiKey::SaslHandshake => asked.answer::<SaslHandshakeRequest>(&Default::default()),
+            _ => asked.answer::<SaslAuthenticateRequest>(&Default::default()),
+        })
+        .await;
+        let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = relay.local_addr().expect("an address").to_string();
+        tokio::spawn(async move {
+            let (mut near, _) = relay.accept().await.expect("a client comes");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let mut far = TcpStream::connect(node).await.expect("the node listens");
+            tokio::io::copy_bidirectional(&mut near, &mut far).await
+        });
+
+        Connection::open(&address, settings).await.expect("the login ends");
     });
 }
 

@@ -30,6 +30,9 @@ use vltava_requests::api::context::Context;
 
 /// How long the source may take to accept a connection, or to name its leaders.
 const TIME_LIMIT: Duration = Duration::from_secs(3);
+/// How long the source may take for a login or a response, in ms, where a failure ends an operator's command. Work in
+/// the background is repeated, and waits less.
+const COMMAND_TIMEOUT_MS: u64 = 15_000;
 /// The most addresses that are tried at once.
 const ADDRESSES_TRIED_MAX: usize = 32;
 
@@ -292,7 +295,9 @@ impl Opened {
         let settings = settings(context, &link)
             .await
             .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
-        let mut source = cluster(&link, settings);
+        let settings =
+            vltava_client::Settings { request_timeout_ms: COMMAND_TIMEOUT_MS, ..settings };
+        let mut source = Cluster::new(link.bootstrap(), settings, TIME_LIMIT);
         let metadata = source
             .metadata(Some(&Vec::from_iter(source_names.values().cloned())), false)
             .await
