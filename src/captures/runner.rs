@@ -232,7 +232,9 @@ impl Job {
     /// Notes `what` the capture waits for, or that it waits no longer.
     pub(crate) fn note_wait(&self, what: Option<String>) {
         let mut report = self.report.lock();
-        report.waits_for = self.awaited_standbys.lock().clone().or(what);
+        let standbys = self.awaited_standbys.lock().clone();
+        report.waits_for_standby = standbys.is_some();
+        report.waits_for = standbys.or(what);
         self.update_held_since(&mut report);
     }
 
@@ -283,6 +285,7 @@ impl Job {
             report.held_since = None;
         }
         report.waits_for = None;
+        report.waits_for_standby = false;
         report.checking = None;
         self.update_held_since(&mut report);
     }

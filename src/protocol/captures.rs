@@ -183,6 +183,9 @@ pub struct Report {
     pub failure: Option<String>,
     /// What the slot's creation or a snapshot waits for.
     pub waits_for: Option<String>,
+    /// Whether that is a standby, without which the database sends nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits_for_standby: bool,
     /// When the capture began to fail or to wait.
     pub held_since: Option<Millis>,
     /// The number of captured tables.

@@ -33,8 +33,6 @@ fn causes(status: &Status, report: &Report) -> Vec<Cause> {
     let repair = command("--repair").to_string();
     let size =
         |bytes: Option<i64>| units::size(bytes.and_then(|it| u64::try_from(it).ok()).unwrap_or(0));
-    let waits_for_standby =
-        report.waits_for.as_ref().is_some_and(|it| it.starts_with("the standby"));
     let mut causes = Vec::new();
 
     match (report.phase, &report.failure, status.lag_ms) {
@@ -52,7 +50,7 @@ fn causes(status: &Status, report: &Report) -> Vec<Cause> {
             Cause::new("it is being handed back to a connector")
                 .next(format!("{}, or --resume to keep the capture", command("--hand-back URL"))),
         ),
-        (_, _, Some(lag_ms @ 1..)) if !waits_for_standby => causes.push(
+        (_, _, Some(lag_ms @ 1..)) if !report.waits_for_standby => causes.push(
             Cause::new("it has more of the database's log to read")
                 .seen(format!("{} of log, and {} behind", size(report.lag_bytes), span(lag_ms)))
                 .next("wait: the database sends a large transaction only after its commit"),
@@ -68,7 +66,7 @@ fn causes(status: &Status, report: &Report) -> Vec<Cause> {
     }
     if let Some(what) = &report.waits_for {
         let mut cause = Cause::new(format!("it waits for {what}"));
-        if waits_for_standby {
+        if report.waits_for_standby {
             cause = cause.next("start that standby, or take its slot out of the setting");
         }
         causes.push(cause);
@@ -104,7 +102,12 @@ mod tests {
     #[test]
     fn a_standby_that_is_down_is_not_taken_for_a_large_transaction() {
         let waits_for = Some("the standby with the slot second".to_owned());
-        let report = Some(Report { phase: Phase::Streaming, waits_for, ..Default::default() });
+        let report = Some(Report {
+            phase: Phase::Streaming,
+            waits_for,
+            waits_for_standby: true,
+            ..Default::default()
+        });
         let text = answer(&Status { report, lag_ms: Some(9_000), ..Default::default() }).text();
         assert!(
             text.contains("start that standby") && !text.contains("large transaction"),
