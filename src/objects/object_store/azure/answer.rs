@@ -62,9 +62,9 @@ pub(super) fn lacks(what: &str) -> Error {
 /// A page of a list, with `base` taken off the front of each key.
 pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
     // The last page has an empty marker. Without any, more pages might follow.
-    if !text.trim_end().ends_with("</EnumerationResults>") || !text.contains("<NextMarker") {
-        return Err(Error::Unavailable("the store's list of objects is incomplete".to_owned()));
-    }
+    let incomplete = || Error::Unavailable("the store's list of objects is incomplete".to_owned());
+    let text = xml::root(text, "EnumerationResults").ok_or_else(incomplete)?;
+    let marker = xml::text(text, "NextMarker").ok_or_else(incomplete)?;
 
     let objects: Option<_> =
         xml::elements(text, "Blob").map(|entry| read_object(entry, base)).collect();
@@ -73,17 +73,15 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
     Ok(Page {
         objects: objects.ok_or_else(|| lacks("the key, size or time of an object"))?,
         folders: folders.ok_or_else(|| lacks("the prefix of a folder"))?,
-        next: xml::text(text, "NextMarker").filter(|marker| !marker.is_empty()),
+        next: Some(marker).filter(|marker| !marker.is_empty()),
     })
 }
 
 /// The name in an entry of a list, without `base`.
 fn read_key(entry: &str, base: &str) -> Option<String> {
-    let name = match xml::text(entry, "Name") {
-        Some(name) => name,
-        // A name with characters that XML forbids is percent-encoded.
-        None => unescaped(&xml::text(&entry.replace("<Name Encoded=\"true\">", "<Name>"), "Name")?),
-    };
+    let name = xml::text(entry, "Name")?;
+    // A name with characters that XML forbids is percent-encoded.
+    let name = if entry.contains("<Name Encoded=\"true\">") { unescaped(&name) } else { name };
     Some(name.strip_prefix(base)?.to_owned())
 }
 

@@ -152,31 +152,29 @@ pub(super) fn lacks(what: &str) -> Error {
     Error::Refused(format!("the answer lacks {what}: is this a store that speaks S3?"))
 }
 
-/// The key in the XML element `name` of a list's entry, without `base` in front.
-fn read_key(entry: &str, name: &str, base: &str) -> Option<String> {
-    Some(xml::text(entry, name)?.strip_prefix(base)?.to_owned())
+/// The key in the `content` of an XML element, without `base` in front.
+fn read_key(content: &str, base: &str) -> Option<String> {
+    Some(xml::decoded(content)?.strip_prefix(base)?.to_owned())
 }
 
 fn read_object(entry: &str, base: &str) -> Option<Object> {
     let size = xml::text(entry, "Size")?;
     let modified = xml::time(entry, "LastModified")?;
-    Some(Object { key: read_key(entry, "Key", base)?, size: size.parse().ok()?, modified })
+    let key = read_key(xml::elements(entry, "Key").next()?, base)?;
+    Some(Object { key, size: size.parse().ok()?, modified })
 }
 
 /// Parses one page of a response to ListObjectsV2, and takes `base` off the front of each key.
 pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
     // Without its closing tag the list is cut short, or is no list at all.
-    if !text.contains("</ListBucket") {
-        return Err(lacks("the list"));
-    }
+    let text = xml::root(text, "ListBucket").ok_or_else(|| lacks("the list"))?;
 
     let objects: Option<_> =
         xml::elements(text, "Contents").map(|entry| read_object(entry, base)).collect();
     let folders: Option<_> = xml::elements(text, "CommonPrefixes")
         // An element may hold several prefixes.
-        .flat_map(|entry| entry.split_inclusive("</Prefix>"))
-        .filter(|entry| entry.contains("<Prefix>"))
-        .map(|entry| read_key(entry, "Prefix", base))
+        .flat_map(|entry| xml::elements(entry, "Prefix"))
+        .map(|prefix| read_key(prefix, base))
         .collect();
     let next = match xml::text(text, "IsTruncated").as_deref() {
         Some("true") => {
@@ -192,9 +190,7 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
 
 /// The errors of the objects that a bulk delete failed to remove, by key.
 pub(super) fn undeleted(text: &str) -> Result<BTreeMap<String, Error>, Error> {
-    if !text.contains("<DeleteResult") {
-        return Err(not_deleted());
-    }
+    let text = xml::root(text, "DeleteResult").ok_or_else(not_deleted)?;
     let left = xml::elements(text, "Error").filter_map(|entry| {
         let code = xml::text(entry, "Code").unwrap_or_default();
         let why = quoted(&format!("the store answers {code}"), &[]);
