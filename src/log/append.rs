@@ -16,7 +16,7 @@ use crate::producers::{
     AppendedBatch, Beginning, Candidate, Guard, Origin, Staged, VerificationGuard, Verifications,
     marker,
 };
-use crate::reference::extra_referenced_bytes;
+use crate::reference::counted_size;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_protocol::wire::records::{Batch, BatchHeader, NO_TIMESTAMP, TimestampType, split};
@@ -245,13 +245,11 @@ impl Log {
         let mut size =
             Size { bytes: records.len() as u64, max_timestamp: NO_TIMESTAMP, offsets: 0 };
         let mut batches = split(records);
-        // In a diskless topic the log has small references, and the batches that they stand for are
-        // in object storage. This is the size by which those batches exceed their references.
-        let mut extra_diskless_bytes = 0;
+        let mut counted_bytes = 0;
         for batch in &mut batches {
             let batch = batch.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
             let header = *batch.header();
-            extra_diskless_bytes += extra_referenced_bytes(&header, batch.bytes());
+            counted_bytes += counted_size(&header, batch.bytes());
             if header.last_offset_delta < 0 {
                 return Err(ErrorCode::InvalidRecord.into());
             }
@@ -279,9 +277,7 @@ impl Log {
             return Err(ApiError::new(ErrorCode::RecordListTooLarge, text));
         }
 
-        // A reference to a diskless batch counts with the size of the batch that it stands for.
-        size.bytes = (size.bytes + overhead).saturating_add_signed(extra_diskless_bytes);
-        Ok(size)
+        Ok(Size { bytes: counted_bytes + overhead, ..size })
     }
 
     /// Assigns offsets to the append that was measured last, and adds its batches to the buffer.
@@ -440,7 +436,7 @@ impl Log {
             origin: append.origin,
             may_overtake: append.may_overtake,
             restored_end: self.restored_end(),
-            gaps_until: self.settings.undo.as_ref().and_then(|undo| undo.gaps_until),
+            gaps_until: self.settings.gaps_until,
         })
     }
 

@@ -8,7 +8,7 @@ use crate::append::{Appended, PendingAppend, Size};
 use crate::encryption::is_encrypted;
 use crate::epochs::Epochs;
 use crate::producers::Origin;
-use crate::reference::extra_referenced_bytes;
+use crate::reference::counted_size;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 use vltava_protocol::wire::records::{BatchHeader, NO_TIMESTAMP, RecordsError, split};
@@ -194,7 +194,7 @@ impl Log {
             }
 
             // Roll a new segment if the batch does not fit into the active one.
-            self.make_room(&header, extra_referenced_bytes(&header, batch.bytes()), now)?;
+            self.make_room(&header, batch.bytes(), now)?;
             self.assign_epoch(header.partition_leader_epoch, header.base_offset)?;
             if header.has_producer_id() {
                 // Update the producer's state. `stage` takes an append, but does not check
@@ -221,20 +221,10 @@ impl Log {
     }
 
     /// Rolls a new segment if the batch does not fit, after writing the batches buffered before it.
-    ///
-    /// In a diskless topic the log has small references to batches in object storage, which count
-    /// with the size of those batches. `referenced_bytes` is the difference, or 0 for an ordinary
-    /// batch.
-    fn make_room(
-        &mut self,
-        header: &BatchHeader,
-        referenced_bytes: i64,
-        now: Millis,
-    ) -> Result<(), Error> {
+    fn make_room(&mut self, header: &BatchHeader, batch: &[u8], now: Millis) -> Result<(), Error> {
         let batch_count = 1;
-        let stored = header.size_in_bytes() as u64 + self.buffer.overhead(batch_count);
         let size = Size {
-            bytes: stored.saturating_add_signed(referenced_bytes),
+            bytes: counted_size(header, batch) + self.buffer.overhead(batch_count),
             max_timestamp: header.max_timestamp,
             offsets: Offset::from(header.last_offset_delta) + 1,
         };

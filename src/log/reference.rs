@@ -20,7 +20,7 @@ use vltava_protocol::types::{NodeId, Uuid};
 use vltava_protocol::wire::records::{Batch, BatchHeader, TimestampType, checksum, checksum_of};
 
 const CODEC: i16 = 6;
-const CODEC_MASK: i16 = 0x07;
+const CODEC_BITS: i16 = 0x07;
 const VERSION: u8 = 0;
 const BODY_BYTES: usize = 45;
 /// The size of a reference with its header.
@@ -92,7 +92,7 @@ pub struct Reference {
 
 /// Whether the batch with this header is a reference.
 pub const fn is_reference(header: &BatchHeader) -> bool {
-    header.attributes & CODEC_MASK == CODEC
+    header.attributes & CODEC_BITS == CODEC
 }
 
 impl Reference {
@@ -138,7 +138,7 @@ impl Reference {
     pub fn to_batch(self, real: &BatchHeader) -> Bytes {
         let mut header = BatchHeader {
             batch_length: BatchHeader::default().batch_length + BODY_BYTES as i32,
-            attributes: real.attributes & !CODEC_MASK | CODEC,
+            attributes: real.attributes & !CODEC_BITS | CODEC,
             ..*real
         };
         let mut bytes = Vec::with_capacity(SIZE);
@@ -183,16 +183,14 @@ impl Reference {
     }
 }
 
-/// The number of bytes by which the real batch exceeds the stored one (`header`, at the start of `bytes`); 0 unless the
-/// stored one is a reference.
-pub(super) fn extra_referenced_bytes(header: &BatchHeader, bytes: &[u8]) -> i64 {
+/// The size of a batch (`header`, at the start of `bytes`) as limits count it: a reference counts as its real batch.
+pub(super) fn counted_size(header: &BatchHeader, bytes: &[u8]) -> u64 {
+    let size = header.size_in_bytes();
     if !is_reference(header) {
-        return 0;
+        return size as u64;
     }
-    bytes
-        .get(BatchHeader::SIZE..header.size_in_bytes())
-        .and_then(Reference::decode)
-        .map_or(0, |reference| i64::from(reference.size) - SIZE as i64)
+    let reference = bytes.get(BatchHeader::SIZE..size).and_then(Reference::decode);
+    reference.map_or(size as u64, |reference| reference.size.into())
 }
 
 /// A set of shared objects. It is compact because eight neighbouring objects share one bit.

@@ -215,33 +215,6 @@ impl Log {
         Ok(retained)
     }
 
-    /// Removes all deleted records from the disk that can go at once: the segments below the log
-    /// start offset, whatever the policy, and all files that wait for their removal. Nothing is
-    /// kept for an undo. Blocks on the disk.
-    ///
-    /// If the active segment has deleted records, it is closed, so that it can be rewritten.
-    pub fn erase_deleted(&mut self, now: Millis) -> Result<(), Error> {
-        self.check_usable()?;
-        let start = self.log_start_offset();
-        if self.active.segment.base_offset() < start && self.active.segment.size() > 0 {
-            self.roll(None, now)?;
-            self.flush(self.log_end_offset(), now)?;
-        }
-
-        if !self.replacing {
-            let settings = self.settings.clone();
-            self.settings = Arc::new(LogSettings { undo: None, ..(*settings).clone() });
-            let deleted = self.delete_front(now, &mut Retained::default(), |_, next| {
-                Ok(next.is_some_and(|next| next.base_offset() <= start))
-            });
-            self.settings = settings;
-            deleted?;
-        }
-
-        self.remove_due(Millis::MAX)?;
-        Ok(())
-    }
-
     /// Removes the segments whose records are all deleted, without waiting for the next round of retention.
     pub fn drop_deleted(&mut self, now: Millis) -> Result<(), Error> {
         self.check_usable()?;
@@ -341,7 +314,7 @@ impl Log {
     ///
     /// If the active segment is due too, it is rolled first. While the log is uploaded, only the
     /// segments that are in remote storage go, and the log start offset stays.
-    fn delete_front(
+    pub(crate) fn delete_front(
         &mut self,
         now: Millis,
         retained: &mut Retained,

@@ -10,10 +10,6 @@ use crate::{Log, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 
-/// The most bytes of diskless references in a segment: each may cost a request when the segment is uploaded, and all
-/// are read when its real size is first needed.
-const REFERENCES_BYTES_MAX: u64 = 8 << 20;
-
 impl Log {
     /// Whether an append of `size`, which begins at `first_offset`, needs a new segment.
     ///
@@ -22,10 +18,7 @@ impl Log {
     /// is only replaced if it cannot hold the offset.
     pub(super) fn should_roll(&self, size: &Size, first_offset: Offset, now: Millis) -> bool {
         let active = &self.active;
-        // A diskless topic's log has small references to batches in object storage. For
-        // `segment.bytes` they count with the size of those batches.
-        let buffered = self.buffer.bytes.saturating_add_signed(self.buffer.extra_diskless_bytes);
-        let segment_size = self.settings.counted_size(&active.segment) + buffered;
+        let segment_size = self.settings.counted_size(&active.segment) + self.buffer.counted_bytes;
         let last_relative_offset = first_offset + size.offsets - 1 - active.segment.base_offset();
 
         if last_relative_offset > Offset::from(i32::MAX) {
@@ -34,11 +27,7 @@ impl Log {
         if segment_size + size.bytes > u64::from(self.settings.segment_bytes) {
             return segment_size > 0;
         }
-        // The stored size of the references has a limit too, because each of them may cost a
-        // request to the object store when the segment is uploaded.
-        if self.settings.diskless
-            && active.segment.size() + self.buffer.bytes > REFERENCES_BYTES_MAX
-        {
+        if active.segment.size() + self.buffer.bytes > self.settings.max_stored_bytes() {
             return true;
         }
         if segment_size > 0 && self.has_outdated_encryption() {

@@ -8,6 +8,10 @@ use std::sync::Arc;
 use crate::segment::Segment;
 use vltava_protocol::types::Millis;
 
+/// The most bytes of diskless references in a segment: each may cost a request when the segment is uploaded, and all
+/// are read when its real size is first needed.
+const REFERENCES_BYTES_MAX: u64 = 8 << 20;
+
 /// The settings of one log, under the names of Kafka's topic configuration. −1 means "no limit" for the same keys as in
 /// Kafka.
 #[derive(Clone, Debug, PartialEq)]
@@ -67,6 +71,9 @@ pub struct LogSettings {
     pub gives_up_remote: bool,
     /// `diskless.enable`: the batches may be references, and limits count the real ones.
     pub diskless: bool,
+    /// If the topic was restored, or has the name of one that can be: the time by which the transactions have ended
+    /// that wrote to the other topic of this name. A gap in their sequence numbers does not end their producers.
+    pub gaps_until: Option<Millis>,
     /// Some if deleted records may be kept for `vltava undo`.
     pub undo: Option<crate::undo::Settings>,
     /// Some if `vltava undo` has restored the topic, unless a mirror fills it now.
@@ -123,6 +130,7 @@ impl Default for LogSettings {
             tier: None,
             gives_up_remote: false,
             diskless: false,
+            gaps_until: None,
             undo: None,
             restored: None,
         }
@@ -138,6 +146,11 @@ impl LogSettings {
     /// The size of a segment as limits count it: with the batches that its references stand for.
     pub fn counted_size(&self, segment: &Arc<Segment>) -> u64 {
         if self.diskless { segment.real_size() } else { segment.size() }
+    }
+
+    /// The size on the disk beyond which a segment is closed, whatever `segment.bytes` counts.
+    pub(crate) const fn max_stored_bytes(&self) -> u64 {
+        if self.diskless { REFERENCES_BYTES_MAX } else { u64::MAX }
     }
 
     /// Whether records of the active segment are synced, and not only those of closed segments.

@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 
 use crate::append::Appended;
 use crate::encryption::{DataKey, Nonces, OVERHEAD};
-use crate::reference::extra_referenced_bytes;
+use crate::reference::counted_size;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{BatchHeader, checksum_of};
 
@@ -56,8 +56,8 @@ pub(super) struct WriteBuffer {
     pub(super) results: Vec<(usize, Appended)>,
     /// The length of all batches.
     pub(super) bytes: u64,
-    /// The number of bytes by which the real batches are larger than the references in the buffer.
-    pub(super) extra_diskless_bytes: i64,
+    /// Their length as `segment.bytes` counts it: see [`counted_size`].
+    pub(super) counted_bytes: u64,
     /// The offset of the next batch.
     pub(super) next_offset: Offset,
     /// The size of the segment's larger index file. Buffered batches are only indexed after the write.
@@ -80,8 +80,7 @@ impl WriteBuffer {
         debug_assert!(header.base_offset >= self.next_offset, "offsets only grow");
         let body_start = position + BatchHeader::SIZE;
         let end = position + header.size_in_bytes();
-        // In a diskless topic, count by how much the real batch exceeds this reference to it.
-        self.extra_diskless_bytes += extra_referenced_bytes(header, &records[position..end]);
+        self.counted_bytes += counted_size(header, &records[position..end]) + self.overhead(1);
         if self.encryption.is_some() {
             return self.push_encrypted(*header, &records[body_start..end], stamps_append_time);
         }
@@ -177,7 +176,7 @@ impl WriteBuffer {
         self.batches.clear();
         self.results.clear();
         self.bytes = 0;
-        self.extra_diskless_bytes = 0;
+        self.counted_bytes = 0;
         self.encryption = None;
     }
 }

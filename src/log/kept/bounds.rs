@@ -5,6 +5,7 @@
 //! file that describes the deletion.
 
 use super::{KEPT_MS, Kept, Kind};
+use crate::undo;
 use vltava_protocol::types::Millis;
 
 /// The bounds for the folders of one log directory.
@@ -47,22 +48,11 @@ impl Bounds {
     pub fn exceeded<'a>(&self, folders: &'a [Kept]) -> Vec<(&'a Kept, Share)> {
         let (expired, unexpired): (Vec<_>, Vec<_>) =
             folders.iter().partition(|folder| self.has_expired(folder));
-        let mut freed: u64 = expired.iter().map(|folder| folder.bytes).sum();
+        let freed: u64 = expired.iter().map(|folder| folder.bytes).sum();
         let mut due = Vec::from_iter(expired.into_iter().map(|folder| (folder, Share::All)));
 
-        let mut undoable = unexpired;
-        undoable.retain(|folder| folder.kind == Kind::Undo && folder.bytes > 0);
-        // A folder whose note is unreadable can only go as a whole, so it goes last, and only if
-        // the disk is full.
-        undoable.retain(|folder| !folder.is_unreadable || self.is_full);
-        undoable.sort_by_key(|folder| (folder.is_unreadable, folder.since));
-        for oldest in undoable {
-            if freed < self.lacking_bytes {
-                let still_lacking = self.lacking_bytes - freed;
-                due.push((oldest, Share::Oldest(oldest.bytes.min(still_lacking))));
-                freed += oldest.bytes;
-            }
-        }
+        let lacking_bytes = self.lacking_bytes.saturating_sub(freed);
+        due.extend(undo::oldest_for_room(unexpired, lacking_bytes, self.is_full));
 
         let aside = folders.iter().filter(|folder| folder.kind == Kind::Aside);
         if due.is_empty()

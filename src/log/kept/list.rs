@@ -10,7 +10,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{Kept, Kind, remove_folder};
-use crate::files::Files;
 use crate::manager::LogManager;
 use crate::names::{self, Directory};
 use crate::view::{LogOffsets, PartitionView};
@@ -23,19 +22,6 @@ pub(crate) type KeptList = BTreeMap<String, Vec<Kept>>;
 
 fn key(partition: &TopicPartition) -> String {
     names::stray(partition, Uuid::ZERO)
-}
-
-/// The size of the segments in `dir`, and with `depth` 1 in its folders too.
-fn size(files: &dyn Files, dir: &Path, depth: u8) -> u64 {
-    let mut total = 0;
-    for entry in files.list(dir).unwrap_or_default() {
-        if entry.is_dir && depth > 0 {
-            total += size(files, &dir.join(entry.name), depth - 1);
-        } else if !entry.is_dir && entry.name.ends_with(names::LOG) {
-            total += files.len(&dir.join(entry.name)).unwrap_or(0);
-        }
-    }
-    total
 }
 
 impl LogManager {
@@ -78,7 +64,7 @@ impl LogManager {
         {
             let Some((kind, since)) = Kind::parse_folder(&entry.name) else { continue };
             let path = dir.join(entry.name);
-            let bytes = size(&**self.files(), &path, 0);
+            let bytes = self.size_of(&path, 0);
             let is_unreadable =
                 kind == Kind::Undo && undo::read_note(&**self.files(), &path).is_err();
             self.list_kept(Kept {
@@ -100,7 +86,7 @@ impl LogManager {
         let name = path.file_name().map(|name| names::directory(&name.to_string_lossy()));
         let Some(Directory::Stray(partition)) = name else { return };
         let topic_id = partition_metadata::read(&**self.files(), &path).ok().flatten();
-        let bytes = size(&**self.files(), &path, 1);
+        let bytes = self.size_of(&path, 1);
         self.list_kept(Kept {
             kind: Kind::Stray,
             log_dir,
@@ -181,12 +167,6 @@ impl LogManager {
         Ok(())
     }
 
-    /// Removes a folder that may have a note, unless it is being restored.
-    pub fn erase(&self, log_dir: usize, folder: &Path) -> io::Result<()> {
-        let _undoing = self.dirs()[log_dir].undoing.lock();
-        undo::remove(&**self.files(), folder)
-    }
-
     /// Finds the kept log of a deleted topic's partition, in a log directory that works.
     pub fn find_deleted_log(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
         let list = self.kept.lock();
@@ -199,7 +179,15 @@ impl LogManager {
 
     /// The size of the segments in `dir`, and in its folders down to `depth`.
     pub(crate) fn size_of(&self, dir: &Path, depth: u8) -> u64 {
-        size(&**self.files(), dir, depth)
+        let mut total = 0;
+        for entry in self.files().list(dir).unwrap_or_default() {
+            if entry.is_dir && depth > 0 {
+                total += self.size_of(&dir.join(entry.name), depth - 1);
+            } else if !entry.is_dir && entry.name.ends_with(names::LOG) {
+                total += self.files().len(&dir.join(entry.name)).unwrap_or(0);
+            }
+        }
+        total
     }
 
     /// The path of a partition in a log directory, whether it exists or not.

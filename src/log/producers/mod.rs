@@ -164,7 +164,7 @@ pub struct Candidate<'a> {
     pub may_overtake: bool,
     /// The end of the records with which the topic has returned from its deletion; else 0.
     pub restored_end: Offset,
-    /// See [`crate::undo::Settings::gaps_until`].
+    /// See [`crate::settings::LogSettings::gaps_until`].
     pub gaps_until: Option<Millis>,
 }
 

@@ -16,9 +16,9 @@
 //! its folder stays.
 //!
 //! `whole` keeps the logs of deleted topics, and makes a log from either kind of folder. `room`
-//! removes kept records when the disk needs room. `moved` keeps them when their replica
-//! leaves. `missing` leaves a sign wherever a note is lost
-//! early, so that a part of an act's records is never taken for all of them.
+//! removes kept records when the disk needs room, or for a purge. `moved` keeps them when their
+//! replica leaves. `missing` leaves a sign wherever a note is lost early, so that a part of an act's
+//! records is never taken for all of them.
 
 mod front;
 mod missing;
@@ -37,6 +37,7 @@ pub use front::DeletedPrefix;
 pub(crate) use missing::note_folder_missing;
 pub use missing::noted_from;
 pub use moved::MovedRecords;
+pub(crate) use room::oldest_for_room;
 pub use whole::PrefixSource;
 
 use crate::files::{Durability, Files, remove_if_there, replace};
@@ -62,9 +63,6 @@ pub struct Settings {
     /// Whether that change, or an earlier one, may have switched compaction on. Ordinary compaction
     /// keeps nothing.
     pub keeps_compacted: bool,
-    /// If the topic was restored, or has the name of one that can be: the time by which the transactions have ended
-    /// that wrote to the other topic of this name. A gap in their sequence numbers does not end their producers.
-    pub gaps_until: Option<Millis>,
 }
 
 /// How a topic has begun with kept records.

@@ -1,23 +1,74 @@
 //! Removes the deleted records that are kept for `vltava undo` when a disk needs room: the oldest
-//! segments first, and no more than it needs.
+//! segments first, and no more than it needs. Also erases them for a purge.
 //!
 //! The records are in folders, each with a *note* that describes their deletion. The note stays,
 //! and says from which offset on records are still kept. So `vltava undo` can name what is missing.
 
 use std::io;
+use std::path::Path;
+use std::sync::Arc;
 
 use super::{
     Folder, base_offsets, folder_paths, folders, note_folder_missing, read_note, remove, write_note,
 };
 use crate::Log;
 use crate::files::remove_if_there;
-use crate::kept::Kept;
+use crate::kept::{Kept, Kind, Share};
 use crate::manager::LogManager;
 use crate::names::{self, DELETED, LOG, SEGMENT_SUFFIXES, SNAPSHOT};
-use vltava_protocol::types::{Offset, TopicPartition};
+use crate::retention::Retained;
+use crate::settings::LogSettings;
+use vltava_protocol::error::Error;
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::undo::UndoManifest;
 
+/// Chooses among `folders` the oldest deleted records that free `lacking_bytes`. Pure.
+pub(crate) fn oldest_for_room(
+    mut folders: Vec<&Kept>,
+    mut lacking_bytes: u64,
+    is_full: bool,
+) -> Vec<(&Kept, Share)> {
+    folders.retain(|folder| folder.kind == Kind::Undo && folder.bytes > 0);
+    // A folder whose note is unreadable can only go as a whole, so it goes last, and only if the
+    // disk is full.
+    folders.retain(|folder| !folder.is_unreadable || is_full);
+    folders.sort_by_key(|folder| (folder.is_unreadable, folder.since));
+    let shares = folders.into_iter().map_while(|oldest| {
+        let bytes = oldest.bytes.min(lacking_bytes);
+        lacking_bytes -= bytes;
+        (bytes > 0).then_some((oldest, Share::Oldest(bytes)))
+    });
+    shares.collect()
+}
+
 impl Log {
+    /// Removes all deleted records from the disk that can go at once: the segments below the log
+    /// start offset, whatever the policy, and all files that wait for their removal. Nothing is
+    /// kept for an undo. Blocks on the disk.
+    ///
+    /// If the active segment has deleted records, it is closed, so that it can be rewritten.
+    pub fn erase_deleted(&mut self, now: Millis) -> Result<(), Error> {
+        self.check_usable()?;
+        let start = self.log_start_offset();
+        if self.active.segment.base_offset() < start && self.active.segment.size() > 0 {
+            self.roll(None, now)?;
+            self.flush(self.log_end_offset(), now)?;
+        }
+
+        if !self.replacing {
+            let settings = self.settings.clone();
+            self.settings = Arc::new(LogSettings { undo: None, ..(*settings).clone() });
+            let deleted = self.delete_front(now, &mut Retained::default(), |_, next| {
+                Ok(next.is_some_and(|next| next.base_offset() <= start))
+            });
+            self.settings = settings;
+            deleted?;
+        }
+
+        self.remove_due(Millis::MAX)?;
+        Ok(())
+    }
+
     /// Notes in all folders that the deleted records of the segment at `base` are gone, before that
     /// segment is rewritten without them. An undo would otherwise count on it.
     pub(crate) fn give_up_for_undo(&self, base: Offset) -> io::Result<()> {
@@ -32,6 +83,12 @@ impl Log {
 }
 
 impl LogManager {
+    /// Removes a folder that may have a note, unless it is being restored.
+    pub fn erase(&self, log_dir: usize, folder: &Path) -> io::Result<()> {
+        let _undoing = self.dirs()[log_dir].undoing.lock();
+        remove(&**self.files(), folder)
+    }
+
     /// The bytes that a partition is about to free: those of segments that wait for `file.delete.delay.ms`, and that no
     /// folder keeps. Waits for the disk.
     pub fn bytes_leaving(&self, log_dir: usize, partition: &TopicPartition) -> u64 {

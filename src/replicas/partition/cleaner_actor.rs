@@ -29,7 +29,6 @@ use super::cleaner::{Registry, dirtiest_first};
 use super::compaction::Compaction;
 use super::replica::Replica;
 use super::table::PartitionTable;
-use super::undo::purge::purge;
 use vltava_config::Config;
 use vltava_log::cleaner::{Candidate, candidate};
 use vltava_log::manager::LogManager;
@@ -41,8 +40,6 @@ use vltava_runtime::supervision::{DeathWatch, Stop};
 
 /// The longest backoff of the cleaner, in ms.
 const BACKOFF_MAX_MS: Millis = 24 * 60 * 60_000;
-/// How often the orders of `vltava undo --purge` are carried out.
-const PURGE_EVERY: Duration = Duration::from_secs(1);
 
 /// The dependencies of the cleaner.
 #[derive(Clone)]
@@ -350,13 +347,7 @@ impl Actor for Cleaner {
         self.schedule_scan(ctx);
         ctx.spawn(wrap_future(super::shrinking::run(self.spec.clone())));
         ctx.spawn(wrap_future(super::encrypting::run(self.spec.clone(), self.wanted.clone())));
-        let spec = self.spec.clone();
-        ctx.spawn(wrap_future(async move {
-            loop {
-                tokio::time::sleep(PURGE_EVERY).await;
-                purge(spec.clone()).await;
-            }
-        }));
+        ctx.spawn(wrap_future(super::undo::purge::run(self.spec.clone())));
     }
 }
 

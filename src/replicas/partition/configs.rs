@@ -4,56 +4,40 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::manager_actor::PartitionManager;
+use super::mirrored::MirrorChanges;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use vltava_config::Config;
-use vltava_log::settings::LogSettings;
-use vltava_log::settings::TierSettings;
-use vltava_metadata::configs::ResourceType;
-use vltava_metadata::{Image, healer_journal, mirrors, own_settings, switches};
-use vltava_protocol::extensions::setting::{TABLE, UNDO};
-use vltava_protocol::types::TopicId;
-use vltava_protocol::undo::Limits;
+use vltava_metadata::{Image, healer_journal, own_settings};
 use vltava_runtime::task;
 
 /// What has changed, since the last metadata image, about the settings that replicas depend on.
-struct Changes {
+pub(super) struct Changes {
     /// Whether a setting of the broker has changed, which concerns all topics.
-    broker: bool,
-    /// Whether the state of any mirror may have changed.
-    mirrors: bool,
-    /// The topics whose mirror is in another state. A snapshot of the metadata can hold a mirror's
-    /// whole life, after which the topic takes writes as before, but has other mirrored records.
-    mirror_topics: HashSet<TopicId>,
-    /// The topics with a change of retention or cleanup policy that `vltava undo` can newly revert,
-    /// or can no longer revert. While it can, their logs keep what the change deletes.
-    undo_topics: HashSet<Arc<str>>,
+    pub(super) broker: bool,
+    /// The topics that need new settings even if their configuration is the same.
+    pub(super) topics: HashSet<Arc<str>>,
+    mirrors: MirrorChanges,
 }
 
 impl Changes {
     /// Whether `replica` needs new settings.
     fn affect(&self, replica: &Replica, before: &Image, image: &Image) -> bool {
         let topic = &replica.name.topic;
-        let mirror_changed = self.mirrors
-            && (replica.settings().is_mirrored != mirrors::is_mirrored(image, topic)
-                || replica.settings().is_fenced != switches::is_fenced(image, topic));
         self.broker
-            || mirror_changed
-            || self.mirror_topics.contains(&replica.id.topic_id)
-            || self.undo_topics.contains(topic.as_str())
+            || self.mirrors.affect(replica, image)
+            || self.topics.contains(topic.as_str())
             || !has_same_config(before, image, topic)
     }
 }
 
 impl PartitionManager {
     /// Computes the settings of a topic's replicas from the broker's configuration and `image`.
-    /// Beside the topic's configuration, they say whether it is a mirror (a read-only copy of a
-    /// topic in another cluster), and what `vltava undo` keeps of its deleted records.
     pub(super) fn topic_settings(&mut self, image: &Image, topic: &str) -> ReplicaSettings {
         let overrides = image.configs.topic(topic).map(|overrides| &**overrides);
         // If the topic's master key has vanished from its configuration without an explicit
         // deletion, go on encrypting with the former key.
-        let settings = self
+        let mut settings = self
             .settings
             .for_overrides(&self.spec.config.load(), overrides)
             .or_encrypted_with(own_settings::former_master_key(image, topic))
@@ -63,62 +47,9 @@ impl PartitionManager {
         {
             self.settings.warn_of_missing_tier(topic);
         }
-
-        let is_mirrored = mirrors::is_mirrored(image, topic);
-        // A mirror compares its last batch with its source's, so that batch stays on the disk.
-        let tier =
-            settings.log.tier.map(|tier| TierSettings { keeps_last_batch: is_mirrored, ..tier });
-        // Topics share their log settings, unless undo or mirroring makes them differ.
-        let restored = super::undo::restored(image, topic);
-        let log = match self.undo_settings(image, topic) {
-            None if restored.is_none() && tier == settings.log.tier => settings.log.clone(),
-            undo => Arc::new(LogSettings { undo, restored, tier, ..(*settings.log).clone() }),
-        };
-
-        // After a mirror has stopped, these are the offsets at which the topic's own records begin.
-        // A planned switch moves a topic's producers from one cluster to the other: the topic is
-        // "fenced" where it refuses them, and "switched" where they continue.
-        let mirrored_ends = mirrors::mirrored_ends(image, topic).map(Arc::new);
-        ReplicaSettings {
-            is_mirrored,
-            is_fenced: switches::is_fenced(image, topic),
-            is_switched: mirrored_ends.is_some() && mirrors::is_switched(image, topic),
-            mirrored_ends,
-            log,
-            ..settings
-        }
-    }
-
-    /// Finds out what has changed with `config` and `image`. `undo_changes` is the result of
-    /// `update_undo_state`.
-    fn find_changes(
-        &self,
-        config: &Arc<Config>,
-        before: &Image,
-        image: &Image,
-        undo_changes: Vec<Limits>,
-    ) -> Changes {
-        // The healer, which moves replicas by itself, stores its journal among the broker's
-        // settings every few seconds. No log depends on the journal, so that is no change here.
-        let config_changed = !Arc::ptr_eq(config, &self.config)
-            && !healer_journal::is_only_change(&self.config, config);
-        let undo_concerns_broker = undo_changes
-            .iter()
-            .any(|change| ResourceType(change.resource_type) != ResourceType::TOPIC);
-
-        // Mirrors, undo and tables keep their state in special entries of the configuration, the
-        // "copies". If only entries of undo and tables differ, no mirror has changed.
-        let mirrors = image
-            .configs
-            .differing_copies(&before.configs)
-            .any(|key| !key.starts_with(UNDO) && !key.starts_with(TABLE));
-        let differing = image.configs.differing_copies(&before.configs);
-        Changes {
-            broker: config_changed || undo_concerns_broker,
-            mirrors,
-            mirror_topics: differing.filter_map(|key| mirrors::topic_in_key(key)).collect(),
-            undo_topics: undo_changes.into_iter().map(|change| change.resource.into()).collect(),
-        }
+        settings.configure_mirror(image, topic);
+        self.configure_undo(&mut settings.log, image, topic);
+        settings
     }
 
     /// Returns the replicas that `changes` may affect. Only a change of the broker's settings, or
@@ -129,11 +60,11 @@ impl PartitionManager {
         before: &Image,
         image: &Image,
     ) -> Vec<Arc<Replica>> {
-        if changes.broker || changes.mirrors {
+        if changes.broker || changes.mirrors.any {
             return self.spec.table.all();
         }
         let changed_topics = image.configs.differing_topics(&before.configs);
-        BTreeSet::from_iter(changed_topics.iter().chain(&changes.undo_topics))
+        BTreeSet::from_iter(changed_topics.iter().chain(&changes.topics))
             .into_iter()
             .filter_map(|name| image.topics.by_name(name))
             .flat_map(|topic| topic.registrations().map(|(id, _)| id))
@@ -145,14 +76,17 @@ impl PartitionManager {
     /// `image`.
     pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
         let config = self.spec.config.load_full();
-        // The settings depend on what `vltava undo` can still revert, so update its state first.
-        self.reused_names.update(before, image);
-        let undo_changes = self.update_undo_state(before, image);
+        // The healer, which moves replicas by itself, stores its journal among the broker's
+        // settings every few seconds. No log depends on the journal, so that is no change here.
+        let broker = !Arc::ptr_eq(&config, &self.config)
+            && !healer_journal::is_only_change(&self.config, &config);
+        let mirrors = MirrorChanges::between(before, image);
+        let mut changes = Changes { broker, topics: HashSet::new(), mirrors };
+        self.update_undo(before, image, &mut changes);
 
-        let changes = self.find_changes(&config, before, image, undo_changes);
         let has_changes = changes.broker
-            || changes.mirrors
-            || !changes.undo_topics.is_empty()
+            || changes.mirrors.any
+            || !changes.topics.is_empty()
             || !image.configs.is_same(&before.configs);
         if !has_changes {
             return;
@@ -172,7 +106,6 @@ impl PartitionManager {
             }
 
             let topic = &replica.name.topic;
-
             let settings = settings_by_topic
                 .entry(topic.clone())
                 .or_insert_with(|| self.topic_settings(image, topic));

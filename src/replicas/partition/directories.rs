@@ -1,5 +1,5 @@
-//! Background work of the manager: creates the directories of new replicas, and renames and removes those of old ones.
-//! Replicas of the same name wait for each other.
+//! Creates the directories of new replicas, and removes old replicas: decides on the fate of their records, and renames
+//! and removes their directories in the background. Replicas of the same name wait for each other.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,17 @@ use std::time::Duration;
 use actix::Addr;
 use tokio::task::JoinHandle;
 
+use super::manager_actor::PartitionManager;
 use super::name_queue::Ticket;
 use super::opening::Opening;
 use super::replica::Replica;
 use super::undo::Undo;
 use vltava_log::manager::LogManager;
 use vltava_log::names;
+use vltava_log::undo::may_have_note;
+use vltava_metadata::undo;
 use vltava_protocol::error::{Error, ErrorCode};
-use vltava_protocol::types::{Millis, TopicPartition, Uuid};
+use vltava_protocol::types::{Millis, TopicIdPartition, TopicPartition, Uuid};
 use vltava_runtime::supervision::{AddChild, Child, RemoveChild, Supervisor};
 use vltava_runtime::task;
 
@@ -90,34 +93,86 @@ pub(super) enum Fate {
     Kept,
 }
 
-/// Saves everything that must outlive a replica, and returns the fate of its directory: `Deleted`
-/// or `Kept`. The directory of a moved replica is kept if its set-aside folders cannot be saved.
-async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fate {
-    match fate {
-        Fate::Deleted => undo.note_deletion(replica).await,
-        Fate::Moved => {
-            if super::undo::may_have_notes(&undo.config.load(), replica) {
-                undo.table.miss_note(undo.clock.now());
-            }
-            let logs = undo.logs.clone();
-            let moved = replica.clone();
-            let view = replica.open_view();
-            let sparing = move || logs.spare_folders(moved.log_dir(), &moved.name, view.as_deref());
-            let is_spared = matches!(replica.device().run_to_end(sparing).await, Ok(Ok(())));
-            return if is_spared { Fate::Deleted } else { Fate::Kept };
-        }
-        // No undo can reach the deleted records inside a stray.
-        Fate::Kept => {
-            let logs = undo.logs.clone();
-            let stray = replica.clone();
-            let view = replica.open_view();
-            let leaving =
-                move || logs.leave_undo_folders(stray.log_dir(), &stray.name, view.as_deref());
-            // An error means that the node is stopping.
-            let _ = replica.device().run_to_end(leaving).await;
-        }
+impl PartitionManager {
+    /// Removes a replica that the metadata no longer gives to this node. Its records are deleted only if this node has
+    /// replayed the decision, and no other replica may lack them.
+    pub(super) fn remove_unassigned(&mut self, replica: &Arc<Replica>) {
+        let TopicIdPartition { topic_id, partition } = replica.id;
+        let fate = match self.image.topics.partition_by_id(topic_id, partition) {
+            // A stored deletion is proof too, even if this node has not replayed it.
+            _ if undo::deleted(&self.image, topic_id).is_some() => Fate::Deleted,
+            _ if !self.spec.table.has_seen_all_changes() => Fate::Kept,
+            Some(partition) if replica.history().is_covered_by(partition) => Fate::Moved,
+            None if self.image.removals.has(topic_id) => Fate::Deleted,
+            _ => Fate::Kept,
+        };
+        self.remove(replica, fate);
     }
-    fate
+
+    /// Removes a replica from the table. Its actor is ended and its directory renamed in the
+    /// background. `fate` says whether its records are then deleted, or kept for an operator.
+    pub(super) fn remove(&mut self, replica: &Arc<Replica>, fate: Fate) {
+        self.spec.table.change(|table| table.remove(replica));
+        // Forget its log directory, since a later topic of the same name may use another.
+        let copy_of_unfinished_move = self.places.forget(&replica.name, replica.log_dir());
+        if fate != Fate::Kept {
+            self.remove_dirs(Vec::from_iter(copy_of_unfinished_move));
+        }
+        if let Some(moving) = self.spec.table.moving(&replica.id) {
+            moving.cancel();
+        }
+
+        let no_leader = -1;
+        let leads = false;
+        replica.set_leadership(no_leader, leads, replica.leader_epoch());
+        // Wake waiting fetches even on a follower, because consumers may read from it too.
+        replica.shared_view().waiters().wake_all();
+
+        let Some(supervisor) = self.watch.supervisor() else { return };
+        // Queue for the name: a new replica of this name must wait until the directory is renamed.
+        let ticket = self.spec.names.lock().join(&replica.name);
+        let undo_pending = self.spec.table.keeping();
+        let replica = replica.clone();
+        task::spawn(remove_replica(self.undo(), supervisor, replica, ticket, undo_pending, fate));
+    }
+
+    /// Renames, in the background, the directories of partitions that were deleted or moved while
+    /// this node was down ("strays"). Each comes with its log directory. Their records stay.
+    pub(super) fn set_strays_aside(&self, strays: Vec<(TopicPartition, usize)>) {
+        // The topic may be created again. So take a ticket in the queue for each name, which makes a
+        // new replica wait until the directory is renamed.
+        let strays: Vec<_> = strays
+            .into_iter()
+            .map(|(name, log_dir)| (self.spec.names.lock().join(&name), name, log_dir))
+            .collect();
+        let undo = self.undo();
+        let undo_pending = self.spec.table.keeping();
+        task::spawn(async move {
+            let _undo_pending = undo_pending;
+            for (mut ticket, name, log_dir) in strays {
+                ticket.until_turn().await;
+                let undo = undo.clone();
+                let renaming = vltava_runtime::blocking::spawn_blocking(move || {
+                    // A test can make the node pause or panic here.
+                    #[cfg(debug_assertions)]
+                    vltava_runtime::faults::pass("stray", &name.topic);
+                    undo.retire(log_dir, &name);
+                });
+                // An error means that the node is stopping.
+                let _ = renaming.await;
+            }
+        });
+    }
+}
+
+/// Saves the set-aside folders of a replica that has moved, and returns the fate of its directory:
+/// `Deleted`, or `Kept` if the folders cannot be saved.
+async fn spare_folders(logs: Arc<LogManager>, replica: &Arc<Replica>) -> Fate {
+    let moved = replica.clone();
+    let view = replica.open_view();
+    let sparing = move || logs.spare_folders(moved.log_dir(), &moved.name, view.as_deref());
+    let is_spared = matches!(replica.device().run_to_end(sparing).await, Ok(Ok(())));
+    if is_spared { Fate::Deleted } else { Fate::Kept }
 }
 
 /// Removes a replica from this node: renames its directory while the actor still has the log, and
@@ -137,7 +192,8 @@ pub(super) async fn remove_replica(
 ) {
     let logs = undo.logs.clone();
     ticket.until_turn().await;
-    let fate = prepare_removal(&undo, &replica, fate).await;
+    undo.before_removal(&replica, fate).await;
+    let fate = if fate == Fate::Moved { spare_folders(logs.clone(), &replica).await } else { fate };
     let Some(renamed) = rename_and_stop(&logs, &supervisor, &replica, fate).await else { return };
 
     let is_kept_for_undo = match &renamed {
@@ -227,6 +283,14 @@ fn rename_closed(
     }
     logs.forget(replica.log_dir(), &replica.name);
     Some(logs.set_aside(replica.log_dir(), &replica.name, |_| name))
+}
+
+/// Removes a deleted directory that its replica has left behind, unless it is kept for undo: the
+/// review (`kept`) removes those. Waits for the disk.
+pub(super) fn remove_leftover(logs: &LogManager, path: &Path) {
+    if !may_have_note(&**logs.files(), path) {
+        remove_deleted(logs, path);
+    }
 }
 
 /// Removes a directory that was renamed as deleted. Waits for the disk.

@@ -403,13 +403,8 @@ fn finish(
     future: &mut FutureLog,
     now: Millis,
 ) -> Result<bool, Error> {
-    // The log of a diskless topic refers to objects in a store. Those of segments that the source
-    // has deleted may be gone, so the copy must not keep these segments.
-    let first_segment = |log: &Log| log.view().segments().first().map(|first| first.base_offset());
-    let has_stale_references =
-        source.settings().diskless && first_segment(&future.log) < first_segment(source);
-    // The copy also starts again if the source was truncated since the copy began.
-    if future.truncations != source.truncations() || has_stale_references {
+    // The copy starts again if it has records that the source has lost since the copy began.
+    if future.truncations != source.truncations() || future.has_stale_references(source) {
         future.truncations = source.truncations();
         future.log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
         return Ok(false);

@@ -9,10 +9,10 @@ use super::replica::Replica;
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_log::partition_metadata;
+use vltava_metadata::Image;
 use vltava_metadata::topics::{
     DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration, is_reserved,
 };
-use vltava_metadata::{Image, undo};
 use vltava_protocol::types::{TopicIdPartition, TopicPartition, Uuid};
 
 /// The log directory in which a replica starts.
@@ -112,30 +112,6 @@ impl PartitionManager {
             return Home::Unknown;
         }
         normal_home
-    }
-
-    /// Whether a stray directory of the partition should become a new replica's log. The same rule
-    /// holds for the records that were kept for a restored topic.
-    ///
-    /// It must not for a replica that a reassignment adds: its old log would keep records whose
-    /// tombstones have expired since. Nor while the true log may be on a failed disk, or if the
-    /// stray is the unusable log that this replica replaces.
-    pub(super) fn wants_stray(
-        &self,
-        replica: &Replica,
-        image: &Image,
-        registration: &PartitionRegistration,
-    ) -> bool {
-        let id = replica.id;
-        // A replica of a restored topic has no log on the failed disk, and would otherwise lead
-        // with an empty one.
-        let is_being_restored = || {
-            undo::partition_source(image, id).is_some()
-                && matches!(self.home(&replica.name, id, registration), Home::Named(_) | Home::Any)
-        };
-        !registration.adding_replicas.contains(&self.spec.node_id)
-            && (!has_failed_directory(&self.spec.logs) || is_being_restored())
-            && !self.replaced.contains(&id)
     }
 
     /// Whether an earlier process has left a trace of a log that was not found, whatever directory the metadata names.

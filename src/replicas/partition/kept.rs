@@ -12,38 +12,23 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::manager_actor::ManagerSpec;
-use super::undo::settle;
+use super::undo::{Search, removable_folders};
 use vltava_log::kept::{Bounds, Kept, Kind, Share};
 use vltava_log::room::FREE_PERCENT_MIN;
-use vltava_metadata::{Image, undo, unreadable};
-use vltava_protocol::extensions::setting::UNDO;
-use vltava_protocol::types::Millis;
 use vltava_runtime::task;
-
-/// The longest time between two searches for folders with deleted records.
-const SEARCH_MS: Millis = 60_000;
 
 /// The regular review of all folders.
 pub(super) struct Review {
-    spec: ManagerSpec,
+    pub(super) spec: ManagerSpec,
     /// For each log directory, how many reviews have seen each folder with work to do. Locked while a
     /// review runs.
     rounds: Vec<Mutex<HashMap<PathBuf, u32>>>,
     last_search: Mutex<Search>,
 }
 
-/// A search for folders with deleted records.
-#[derive(Default)]
-struct Search {
-    /// The monotonic time of the search.
-    time: Millis,
-    /// `undo.window.ms` at that time.
-    window_ms: Millis,
-}
-
 /// Spaces out costly work on a folder: it is due in the folder's first, second, fourth, eighth
 /// review, and so on. A folder that one review does not ask about begins again.
-struct Retries<'a> {
+pub(super) struct Retries<'a> {
     /// The number of reviews of each folder before this review.
     before: HashMap<PathBuf, u32>,
     /// The same, including this review.
@@ -52,30 +37,11 @@ struct Retries<'a> {
 
 impl Retries<'_> {
     /// Counts this review for `folder`, and returns whether the work is due in it.
-    fn count_and_check(&mut self, folder: &Kept) -> bool {
+    pub(super) fn count_and_check(&mut self, folder: &Kept) -> bool {
         let count = self.before.get(&folder.path).map_or(1, |count| count + 1);
         self.counts.insert(folder.path.clone(), count);
         count.is_power_of_two()
     }
-}
-
-/// Returns the `folders` without the logs of deleted topics whose records an undo may still need.
-fn removable_folders(image: &Image, folders: &[Kept]) -> Vec<Kept> {
-    // A "displaced" topic has given up its name to a restored one, and has not yet returned under
-    // its new name. Nobody has asked to delete its records.
-    let displaced = undo::displaced(image);
-    // A later release may have written entries about restored topics that this one cannot read.
-    // Such a topic may need any log whose topic id appears in the entry's text.
-    let any_text = "";
-    let unreadable_keys = unreadable::mentioning(image, &format!("{UNDO}source:"), any_text);
-
-    let is_needed = |folder: &Kept| {
-        let Some(deleted_log) = &folder.whole else { return false };
-        let id = deleted_log.topic_id;
-        let mut texts = unreadable_keys.iter().filter_map(|key| image.configs.copies().get(*key));
-        displaced.contains(&id) || texts.any(|text| text.contains(&id.to_string()))
-    };
-    folders.iter().filter(|folder| folder.bytes == 0 || !is_needed(folder)).cloned().collect()
 }
 
 impl Review {
@@ -88,12 +54,7 @@ impl Review {
     pub(super) fn begin(self: &Arc<Self>) {
         let now = self.spec.clock.monotonic();
         let window_ms = self.spec.config.load().undo_window_ms();
-        let mut last_search = self.last_search.lock();
-        let is_search_due = last_search.window_ms != window_ms
-            || (window_ms > 0 && now - last_search.time >= SEARCH_MS.min(window_ms / 4));
-        if is_search_due {
-            *last_search = Search { time: now, window_ms };
-        }
+        let is_search_due = self.last_search.lock().begin_if_due(now, window_ms);
 
         let folders = self.spec.logs.kept();
         let has_losses = !self.spec.logs.journal_losses().is_empty();
@@ -130,35 +91,13 @@ impl Review {
             journal.replay().confirm_losses();
         }
 
-        let is_undo_short_of_space = bounds.window_ms > 0 && bounds.lacking_bytes > 0;
-        if is_search_due || is_undo_short_of_space {
-            self.search_replica_folders(log_dir, &mut bounds);
-        }
-        if is_search_due {
-            // Reread the notes in the directories of deleted topics, which may have been damaged or
-            // repaired since.
-            logs.review_deleted(log_dir);
-        }
+        self.search_undo_folders(log_dir, is_search_due, &mut bounds);
 
         let folders = self.existing_folders(log_dir);
         let mut retries = Retries { before: std::mem::take(&mut *rounds), counts: &mut rounds };
         self.remove_recovered(&folders, &mut retries);
         self.remove_excess(bounds, &folders);
         self.check_deleted_logs(&folders, &mut retries);
-    }
-
-    /// Lists the folders of all replicas in `log_dir` anew, since a log adds deleted records to its
-    /// folders without telling anybody. The space that the logs are about to free by themselves is
-    /// subtracted from the space that `bounds` asks to free.
-    fn search_replica_folders(&self, log_dir: usize, bounds: &mut Bounds) {
-        let logs = &self.spec.logs;
-        for replica in self.spec.table.filtered(|replica| replica.log_dir() == log_dir) {
-            logs.note_folders(log_dir, &replica.name);
-            if bounds.lacking_bytes > 0 {
-                let leaving = logs.bytes_leaving(log_dir, &replica.name);
-                bounds.lacking_bytes = bounds.lacking_bytes.saturating_sub(leaving);
-            }
-        }
     }
 
     /// Returns the folders in `log_dir`, and forgets those that an operator has removed.
@@ -186,17 +125,6 @@ impl Review {
                 && kept.is_back_in(files, &view, is_compacted).unwrap_or(false)
             {
                 self.remove(kept, "the log has them again");
-            }
-        }
-    }
-
-    /// Checks and syncs the logs of deleted topics whose last epoch is not known yet, and stores
-    /// that epoch.
-    fn check_deleted_logs(&self, folders: &[Kept], retries: &mut Retries<'_>) {
-        for kept in folders {
-            let Some(deleted_log) = &kept.whole else { continue };
-            if deleted_log.epoch.is_none() && retries.count_and_check(kept) {
-                settle(&self.spec.logs, kept, self.spec.clock.now());
             }
         }
     }

@@ -222,12 +222,9 @@ impl Replica {
         checked.map_err(|error| error.code())
     }
 
-    /// Whether the log should have a record at each offset. Compaction leaves offsets without
-    /// records, and so does a mirror whose source has deleted some.
+    /// Whether the log should have a record at each offset. One that was compacted earlier need not.
     pub(super) fn is_contiguous(&self) -> bool {
-        let settings = self.settings();
-        let is_or_was_compacted = settings.log.compact || self.shared_view().compacted_to() > 0;
-        !is_or_was_compacted && !settings.is_mirrored && settings.mirrored_ends.is_none()
+        !self.settings().may_skip_offsets() && self.shared_view().compacted_to() <= 0
     }
 
     /// The hole that was found, as long as the log has it.

@@ -5,7 +5,7 @@
 //! background, even if nobody writes to them. The manager itself reads and writes no log.
 //!
 //! The manager's other files: `home` and `reports` (log directories), `configs` (settings), `starting` (actors),
-//! `kept` (records outside of the logs), `undo` (deleted ones among them).
+//! `directories` (removals), `kept` (records outside of the logs), `undo` (deleted ones among them).
 //!
 //! # The effects of an image
 //!
@@ -25,7 +25,6 @@
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
@@ -34,7 +33,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::configs::opening_max;
-use super::directories::{Fate, make_dirs, remove_deleted, remove_replica};
+use super::directories::{Fate, make_dirs, remove_deleted};
 use super::home::{Home, has_failed_directory};
 use super::kept::Review;
 use super::mover_actor::Mover;
@@ -46,15 +45,14 @@ use super::reports::{Placed, Reporter};
 use super::settings::TopicSettings;
 use super::status::Cause;
 use super::table::PartitionTable;
-use super::undo::Limit;
-use super::undo::reused_names::ReusedNames;
+use super::undo::UndoState;
 use super::upkeep_actor::ROOM_EVERY;
 use super::writers::Writers;
 use vltava_config::Config;
 use vltava_log::manager::LogManager;
 use vltava_log::names::Directory;
+use vltava_metadata::Image;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage, TopicsImage};
-use vltava_metadata::{Image, undo};
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
@@ -112,10 +110,8 @@ pub struct PartitionManager {
     pub(super) places: Places,
     /// Whether a metadata image with this process's registration was applied, and stray directories were set aside.
     pub(super) has_started: bool,
-    image: Arc<Image>,
-    /// The changes of retentions and policies that can be undone.
-    pub(super) limits: Vec<Limit>,
-    pub(super) reused_names: ReusedNames,
+    pub(super) image: Arc<Image>,
+    pub(super) undo_state: UndoState,
     pub(super) settings: TopicSettings,
     /// The broker configuration that the replicas have.
     pub(super) config: Arc<Config>,
@@ -150,8 +146,7 @@ impl PartitionManager {
             places: Places::new(dirs),
             has_started: false,
             image: Arc::default(),
-            limits: Vec::new(),
-            reused_names: ReusedNames::default(),
+            undo_state: UndoState::default(),
             settings: TopicSettings::default(),
             config,
             started: Vec::new(),
@@ -294,15 +289,6 @@ impl PartitionManager {
         });
     }
 
-    /// Whether a replica's log is opened without waiting for a request: it is new, or has work
-    /// waiting. A stopped mirror may have kept records that must expire, which are found when its
-    /// log is opened.
-    fn must_open_at_once(&self, replica: &Replica) -> bool {
-        !self.places.has_found(&replica.name)
-            || replica.settings().mirrored_ends.is_some()
-            || self.spec.logs.awaits_opening(replica.log_dir(), &replica.name)
-    }
-
     /// Removes replicas whose topics are deleted. A restarted manager has no earlier image to compare with, but the
     /// table still has the replicas.
     fn remove_orphans(&mut self, image: &Image) {
@@ -342,36 +328,6 @@ impl PartitionManager {
             .map(|(_, path)| path)
             .collect();
         self.remove_dirs(abandoned_copies);
-    }
-
-    /// Renames, in the background, the directories of partitions that were deleted or moved while
-    /// this node was down ("strays"). Each comes with its log directory. Their records stay.
-    fn set_strays_aside(&self, strays: Vec<(TopicPartition, usize)>) {
-        // The topic may be created again. So take a ticket in the queue for each name, which makes a
-        // new replica wait until the directory is renamed.
-        let strays: Vec<_> = strays
-            .into_iter()
-            .map(|(name, log_dir)| (self.spec.names.lock().join(&name), name, log_dir))
-            .collect();
-        let undo = self.undo();
-        // While this token lives, the node knows that it has yet to list folders for `vltava undo`.
-        let undo_pending = self.spec.table.keeping();
-        task::spawn(async move {
-            let _undo_pending = undo_pending;
-            for (mut ticket, name, log_dir) in strays {
-                ticket.until_turn().await;
-                let undo = undo.clone();
-                let renaming = vltava_runtime::blocking::spawn_blocking(move || {
-                    // A test can make the node pause or panic here.
-                    #[cfg(debug_assertions)]
-                    vltava_runtime::faults::pass("stray", &name.topic);
-                    // Renames the directory.
-                    undo.retire(log_dir, &name);
-                });
-                // An error means that the node is stopping.
-                let _ = renaming.await;
-            }
-        });
     }
 
     /// Replaces the offline replicas whose records others have ([`PartitionManager::is_replaceable`]).
@@ -452,36 +408,6 @@ impl PartitionManager {
         }
 
         self.start_replicas(started);
-    }
-
-    /// Returns the log directory of the old log that a new replica adopts, if it has no log of its
-    /// own. The old log is a stray (a directory that was set aside), or the one that `vltava undo`
-    /// has kept of the deleted topic that this topic restores.
-    fn claim_old_log(
-        &mut self,
-        replica: &Replica,
-        image: &Image,
-        registration: &PartitionRegistration,
-    ) -> Option<usize> {
-        let name = &replica.name;
-        let may_adopt = self.wants_stray(replica, image, registration);
-        // The directory is renamed later, when the log is opened.
-        replica.may_adopt_old_log.store(may_adopt, Ordering::Release);
-        if !may_adopt {
-            return None;
-        }
-
-        let old_log = self
-            .spec
-            .logs
-            .find_stray(name, replica.id.topic_id)
-            .or_else(|| self.undo().deleted_log_for(replica))?;
-        if self.has_found(name, replica.id) {
-            return None;
-        }
-        // A directory of this name on any other disk is not this replica's, and becomes a stray.
-        self.places.disown(name, old_log.log_dir);
-        Some(old_log.log_dir)
     }
 
     /// Gives a new replica its log directory, or takes it offline if its log is missing.
@@ -570,56 +496,6 @@ impl PartitionManager {
                 self.remove_unassigned(&replica);
             }
         }
-    }
-
-    /// Removes a replica that the metadata no longer gives to this node. Its records are deleted only if this node has
-    /// replayed the decision, and no other replica may lack them.
-    fn remove_unassigned(&mut self, replica: &Arc<Replica>) {
-        let TopicIdPartition { topic_id, partition } = replica.id;
-        let fate = match self.image.topics.partition_by_id(topic_id, partition) {
-            _ if !self.spec.table.has_seen_all_changes() => Fate::Kept,
-            Some(partition) if replica.history().is_covered_by(partition) => Fate::Moved,
-            None if self.image.removals.has(topic_id) => Fate::Deleted,
-            _ => Fate::Kept,
-        };
-        // A deletion that is stored for `vltava undo` is proof too, even if this node has not
-        // replayed it.
-        let is_stored = undo::deleted(&self.image, topic_id).is_some();
-        let fate = if is_stored { Fate::Deleted } else { fate };
-        self.remove(replica, fate);
-    }
-
-    /// Removes a replica from the table. Its actor is ended and its directory renamed in the
-    /// background. `fate` says whether its records are then deleted, or kept for an operator.
-    fn remove(&mut self, replica: &Arc<Replica>, fate: Fate) {
-        self.spec.table.change(|table| table.remove(replica));
-        // Forget its log directory, since a later topic of the same name may use another.
-        let copy_of_unfinished_move = self.places.forget(&replica.name, replica.log_dir());
-        if fate != Fate::Kept {
-            self.remove_dirs(Vec::from_iter(copy_of_unfinished_move));
-        }
-        if let Some(moving) = self.spec.table.moving(&replica.id) {
-            moving.cancel();
-        }
-
-        let no_leader = -1;
-        let leads = false;
-        replica.set_leadership(no_leader, leads, replica.leader_epoch());
-        // Wake waiting fetches even on a follower, because consumers may read from it too.
-        replica.shared_view().waiters().wake_all();
-
-        let Some(supervisor) = self.watch.supervisor() else { return };
-        // Queue for the name: a new replica of this name must wait until the directory is renamed.
-        let ticket = self.spec.names.lock().join(&replica.name);
-        let undo_pending = self.spec.table.keeping();
-        task::spawn(remove_replica(
-            self.undo(),
-            supervisor,
-            replica.clone(),
-            ticket,
-            undo_pending,
-            fate,
-        ));
     }
 }
 

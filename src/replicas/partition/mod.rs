@@ -53,9 +53,10 @@
 //!
 //! # Other files
 //!
-//! * `undo/` restores and erases deleted records, `shrinking.rs` frees their room on a full disk.
+//! * `undo/` keeps, restores and erases deleted records, `shrinking.rs` frees their room on a full disk.
 //! * `at_rest.rs` answers for logs that are not open, and `bulk.rs` uses the disks for many replicas at once.
-//! * `diskless/` has the appends and the compaction of diskless topics, and `mirrored.rs` refuses appends to mirrors.
+//! * `diskless/` has the appends, the compaction and the retention of diskless topics. `mirrored.rs` has the settings
+//!   of mirrors, and refuses appends to them.
 //! * `encrypting.rs` encrypts the records that are older than their topic's master key.
 
 mod actor;

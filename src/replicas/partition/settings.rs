@@ -10,10 +10,9 @@ use super::machine::Limits;
 use crate::remote_log::SYSTEM_IS_OFF;
 use vltava_config::{Compression, Config, LogConfig, TimestampType};
 use vltava_log::settings::{LogSettings, TierSettings};
-use vltava_log::view::PartitionView;
 use vltava_metadata::own_settings::NO_MASTER_KEY;
 use vltava_protocol::mirrors::state::Point;
-use vltava_protocol::types::{Millis, Offset, PartitionId, REMOTE_LOG_TOPIC, is_internal_topic};
+use vltava_protocol::types::{Millis, PartitionId, REMOTE_LOG_TOPIC, is_internal_topic};
 use vltava_protocol::wire::compression::{self, Codec};
 use vltava_protocol::wire::records;
 
@@ -36,16 +35,10 @@ pub struct ReplicaSettings {
 }
 
 impl ReplicaSettings {
-    /// After the stop of a mirror: the offset at which the own records of `partition` begin. An
-    /// unclean election may have lost mirrored records since the stop, so the log's epochs count too.
-    pub(super) fn mirrored_end(
-        &self,
-        partition: PartitionId,
-        view: &PartitionView,
-    ) -> Option<Offset> {
-        let stopped_at = self.mirrored_ends.as_ref()?.get(&partition)?;
-        let own_start = view.start_of_epochs_after(stopped_at.epoch);
-        Some(own_start.map_or(stopped_at.offset, |start| start.min(stopped_at.offset)))
+    /// Whether a whole log may have offsets without records. Compaction leaves such offsets, and so
+    /// does a mirror whose source has deleted records.
+    pub(super) fn may_skip_offsets(&self) -> bool {
+        self.log.compact || self.is_mirrored || self.mirrored_ends.is_some()
     }
 
     /// The settings of a topic on this node.
@@ -270,7 +263,8 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
         tier: config.remote.enable.then_some(tier),
         gives_up_remote: config.remote.delete_on_disable,
         diskless: config.diskless,
-        // `PartitionManager::topic_settings` sets this, and `keeps_last_batch`, from the metadata.
+        // `PartitionManager::topic_settings` sets these, and `keeps_last_batch`, from the metadata.
+        gaps_until: None,
         undo: None,
         restored: None,
     }

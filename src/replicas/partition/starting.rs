@@ -1,4 +1,5 @@
-//! Starts the actors of new replicas, and continues the moves that an earlier process has begun.
+//! Starts the actors of new replicas, finds the old logs that they adopt, and opens their logs. Also continues the
+//! moves that an earlier process has begun.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use super::actor::{LogClosed, MAILBOX, OpenLog, PartitionActor, PartitionSpec};
 use super::directories::start_late;
 use super::history::Cut;
+use super::home::{Home, has_failed_directory};
 use super::manager_actor::PartitionManager;
 use super::mover_actor::Resume;
 use super::replica::Replica;
@@ -15,9 +17,10 @@ use super::undo::Undo;
 use super::writers::Writers;
 use vltava_log::Log;
 use vltava_log::manager::LogManager;
+use vltava_metadata::topics::PartitionRegistration;
+use vltava_metadata::{Image, undo};
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
-use vltava_protocol::undo::{UndoManifest, Whole};
 use vltava_runtime::supervision::{AddChild, Child, Intensity};
 
 /// How long closing a log may take, including the wait for its permit. Kafka has no limit; a disk that takes longer
@@ -29,7 +32,8 @@ impl PartitionManager {
     pub(super) fn start_replicas(&mut self, replicas: Vec<Arc<Replica>>) {
         let Some(supervisor) = self.watch.supervisor() else { return };
         // All replicas share these callbacks, because there are many replicas.
-        let open = self.open_callback();
+        let undo = self.undo();
+        let open: OpenLog = Arc::new(move |replica, now| open_log(&undo, replica, now));
         let closed = self.closed_callback();
         for replica in &replicas {
             // There is a ticket only if a deleted replica of the same name is not removed yet.
@@ -63,9 +67,68 @@ impl PartitionManager {
                 table.insert(replica.clone());
             }
         });
-        // Continue the moves between log directories that an earlier process has begun.
         self.resume_moves(&replicas);
         self.started.extend(replicas);
+    }
+
+    /// Whether a replica's log is opened without waiting for a request: it is new, or has work
+    /// waiting. A stopped mirror may have kept records that must expire, which are found when its
+    /// log is opened.
+    pub(super) fn must_open_at_once(&self, replica: &Replica) -> bool {
+        !self.places.has_found(&replica.name)
+            || replica.settings().mirrored_ends.is_some()
+            || self.spec.logs.awaits_opening(replica.log_dir(), &replica.name)
+    }
+
+    /// Returns the log directory of the old log that a new replica adopts, if it has no log of its
+    /// own. The old log is a stray (a directory that was set aside), or the one that `vltava undo`
+    /// has kept of the deleted topic that this topic restores.
+    pub(super) fn claim_old_log(
+        &mut self,
+        replica: &Replica,
+        image: &Image,
+        registration: &PartitionRegistration,
+    ) -> Option<usize> {
+        let name = &replica.name;
+        let may_adopt = self.wants_stray(replica, image, registration);
+        // The directory is renamed later, when the log is opened.
+        replica.may_adopt_old_log.store(may_adopt, Ordering::Release);
+        if !may_adopt {
+            return None;
+        }
+
+        let stray = self.spec.logs.find_stray(name, replica.id.topic_id);
+        let old_log = stray.or_else(|| self.undo().deleted_log_for(replica))?;
+        if self.has_found(name, replica.id) {
+            return None;
+        }
+        // A directory of this name on any other disk is not this replica's, and becomes a stray.
+        self.places.disown(name, old_log.log_dir);
+        Some(old_log.log_dir)
+    }
+
+    /// Whether a stray directory of the partition should become a new replica's log. The same rule
+    /// holds for the records that were kept for a restored topic.
+    ///
+    /// It must not for a replica that a reassignment adds: its old log would keep records whose
+    /// tombstones have expired since. Nor while the true log may be on a failed disk, or if the
+    /// stray is the unusable log that this replica replaces.
+    fn wants_stray(
+        &self,
+        replica: &Replica,
+        image: &Image,
+        registration: &PartitionRegistration,
+    ) -> bool {
+        let id = replica.id;
+        // A replica of a restored topic has no log on the failed disk, and would otherwise lead
+        // with an empty one.
+        let is_being_restored = || {
+            undo::partition_source(image, id).is_some()
+                && matches!(self.home(&replica.name, id, registration), Home::Named(_) | Home::Any)
+        };
+        !registration.adding_replicas.contains(&self.spec.node_id)
+            && (!has_failed_directory(&self.spec.logs) || is_being_restored())
+            && !self.replaced.contains(&id)
     }
 
     /// Resumes the log directory moves of these replicas that an earlier process has begun.
@@ -93,13 +156,6 @@ impl PartitionManager {
         self.remove_dirs(abandoned);
     }
 
-    /// The callback with which partitions open their logs.
-    fn open_callback(&self) -> OpenLog {
-        let logs = self.spec.logs.clone();
-        let undo = self.undo();
-        Arc::new(move |replica, now| open_log(&logs, &undo, replica, now))
-    }
-
     /// The callback with which partitions report the offsets of a closed log.
     fn closed_callback(&self) -> LogClosed {
         let logs = self.spec.logs.clone();
@@ -111,94 +167,55 @@ impl PartitionManager {
     }
 }
 
-/// What is known about a replica's directory before its log is opened. Opening creates or changes
-/// the directory, so these facts must be gathered first.
-struct Provenance {
-    /// Whether this process opens the log for the first time.
-    is_first_opening: bool,
-    /// If `vltava undo` is restoring the log from kept records: their description.
-    restored: Option<(UndoManifest, Whole)>,
-    /// Whether a coordinator's notes for `vltava undo` may have been lost with an earlier directory.
-    may_lack_undo_notes: bool,
-    /// Whether the log comes from elsewhere, and so has no high watermark in the checkpoints.
-    is_adopted: bool,
-    /// Whether the log is from before an operator recovered the metadata from an older copy.
-    is_abandoned: bool,
-}
-
 /// Opens the log of a replica, and repairs what an earlier run or an operator has left. Waits for
 /// the disk.
-fn open_log(
-    logs: &Arc<LogManager>,
-    undo: &Undo,
-    replica: &Replica,
-    now: Millis,
-) -> Result<Log, Error> {
-    let provenance = prepare_directory(logs, undo, replica)?;
-    // An abandoned log may rightly have leader epochs that are ahead of the recovered metadata.
-    if !provenance.is_abandoned {
+fn open_log(undo: &Undo, replica: &Replica, now: Millis) -> Result<Log, Error> {
+    let logs = &undo.logs;
+    // Opening creates or changes the directory, so first find out where the log comes from.
+    let is_first_opening = replica.shared_view().segments().is_empty();
+    let restored = undo.restore(replica)?;
+    let lacks_notes = undo.may_lack_notes(replica)?;
+    // An adopted log has no high watermark in the checkpoints: it was a stray, or was put into the
+    // log directory while the node was stopped.
+    let is_adopted = take_stray(undo, replica)?
+        || (is_first_opening && logs.is_unlisted(replica.log_dir(), &replica.name));
+    // An abandoned log is from before an operator recovered the metadata from an older copy, so its
+    // leader epochs may rightly be ahead of the metadata.
+    let is_abandoned = logs.is_abandoned(replica.log_dir(), &replica.name);
+    if !is_abandoned {
         check_epoch(logs, replica)?;
     }
 
-    let mut log = open_directory(logs, undo, replica, now)?;
-    if let Some(restored) = &provenance.restored {
-        finish_restore(logs, undo, replica, &mut log, restored, now)?;
+    let mut log = open_directory(undo, replica, now)?;
+    if let Some(restored) = &restored {
+        undo.finish_restore(replica, &mut log, restored, now)?;
     }
-    cut_untrusted_records(replica, &mut log, &provenance, now)?;
 
-    replica.history.lock().is_adopted |= provenance.is_adopted && log.size() > 0;
-    if provenance.may_lack_undo_notes {
-        super::undo::note_loss(logs, replica, &log.dir(), now);
+    // Move the records that the replica must not serve to a folder beside the log.
+    if is_abandoned {
+        cut_abandoned_epochs(replica, &mut log, now)?;
     }
-    // Only a leader notes a DeleteRecords request. While the partition has its first leader, no
-    // such note can have gone with an earlier directory.
-    let is_new_partition = replica.leader_epoch() == 0 && log.log_end_offset() == 0;
-    if is_new_partition && log.settings().undo.is_some() {
-        log.note_complete_from(now.saturating_sub(undo.config.load().undo_window_ms()));
+    if replica.is_alone() {
+        // A crash may have left a gap in the log. No other replica could fill it.
+        log.accept_gap();
+    } else if is_first_opening && !is_adopted {
+        cut_at_lost_tail(replica, &mut log, now)?;
     }
+
+    replica.history.lock().is_adopted |= is_adopted && log.size() > 0;
+    undo.note_opening(replica, &log, lacks_notes, now);
     // List the folders beside the log, including those that were just made.
     logs.note_folders(replica.log_dir(), &replica.name);
     Ok(log)
 }
 
-/// Gives a new replica an old log if there is one for it, and finds out where its log comes from.
-///
-/// The old log is the one that `vltava undo` has kept of a deleted topic that is being restored, or
-/// a stray, which is a directory that was set aside earlier.
-fn prepare_directory(
-    logs: &LogManager,
-    undo: &Undo,
-    replica: &Replica,
-) -> Result<Provenance, Error> {
-    let is_first_opening = replica.shared_view().segments().is_empty();
-    let restored = undo.restore(replica)?;
-
-    // A coordinator's leader writes notes for `vltava undo` into its directory. If that directory
-    // is missing although the partition has had earlier leaders, such notes may be lost.
-    let may_have_had_notes =
-        super::undo::may_have_notes(&undo.config.load(), replica) && replica.leader_epoch() > 0;
-    let may_lack_undo_notes = may_have_had_notes
-        && logs.files().list(&logs.path_of(replica.log_dir(), &replica.name)?).is_err();
-
-    let has_taken_stray = take_stray(undo, replica)?;
-    // An "unlisted" log was put into the log directory while the node was stopped.
-    let is_adopted =
-        has_taken_stray || (is_first_opening && logs.is_unlisted(replica.log_dir(), &replica.name));
-    let is_abandoned = logs.is_abandoned(replica.log_dir(), &replica.name);
-    Ok(Provenance { is_first_opening, restored, may_lack_undo_notes, is_adopted, is_abandoned })
-}
-
 /// Opens or creates the log in the replica's directory.
-fn open_directory(
-    logs: &Arc<LogManager>,
-    undo: &Undo,
-    replica: &Replica,
-    now: Millis,
-) -> Result<Log, Error> {
+fn open_directory(undo: &Undo, replica: &Replica, now: Millis) -> Result<Log, Error> {
     let view = replica.shared_view().clone();
     let settings = replica.settings().log.clone();
-    let open =
-        |view, settings| logs.open_log(replica.log_dir(), view, settings, replica.owner(), now);
+    let open = |view, settings| {
+        undo.logs.open_log(replica.log_dir(), view, settings, replica.owner(), now)
+    };
     match open(view.clone(), settings.clone()) {
         Err(Error::Api(error)) if error.code == ErrorCode::InconsistentTopicId => {
             // The directory belongs to a deleted topic of the same name. Rename it, and try again.
@@ -207,49 +224,6 @@ fn open_directory(
         }
         opened => opened,
     }
-}
-
-/// Completes a log that `vltava undo` has restored from the kept records that `restored` describes.
-fn finish_restore(
-    logs: &Arc<LogManager>,
-    undo: &Undo,
-    replica: &Replica,
-    log: &mut Log,
-    restored: &(UndoManifest, Whole),
-    now: Millis,
-) -> Result<(), Error> {
-    // Followers adopt a log start only if a deletion explains it. So record a deletion up to the
-    // present start, which removes no record.
-    log.delete_records(log.log_start_offset())?;
-    // On the leader, this cuts the log at the kept records' end and ends its open transactions.
-    let committed_producers = super::undo::committed(&undo.table, replica);
-    logs.finish_restored(
-        (replica.log_dir(), log),
-        restored,
-        &committed_producers,
-        replica.leader_epoch(),
-        now,
-    )?;
-    Ok(())
-}
-
-/// Moves the records that the replica must not serve from a newly opened log to a folder beside it.
-fn cut_untrusted_records(
-    replica: &Replica,
-    log: &mut Log,
-    provenance: &Provenance,
-    now: Millis,
-) -> Result<(), Error> {
-    if provenance.is_abandoned {
-        cut_abandoned_epochs(replica, log, now)?;
-    }
-    if replica.is_alone() {
-        // A crash may have left a gap in the log. No other replica could fill it.
-        log.accept_gap();
-    } else if provenance.is_first_opening && !provenance.is_adopted {
-        cut_at_lost_tail(replica, log, now)?;
-    }
-    Ok(())
 }
 
 /// Ends a log where a crash has taken the last batches of a closed segment, and sets the later records aside, as after

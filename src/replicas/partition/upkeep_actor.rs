@@ -21,7 +21,7 @@ use actix::{Actor, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 
 use super::actor::syncing::rewrite_unsynced;
-use super::directories::remove_deleted;
+use super::directories::remove_leftover;
 use super::replica::Replica;
 use super::table::PartitionTable;
 use super::upkeep::{Schedule, Task};
@@ -35,7 +35,6 @@ use vltava_log::flush::FlushTask;
 use vltava_log::manager::LogManager;
 use vltava_log::names::Directory;
 use vltava_log::retention::Retained;
-use vltava_log::undo::may_have_note;
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
@@ -270,12 +269,7 @@ impl Upkeep {
             // Even on a full disk, the replica's own removal gets the time of one check to do it.
             let delay_ms = if self.spec.logs.is_full(log_dir) { 0 } else { delay_ms };
             if now.saturating_sub(since) > delay_ms {
-                self.in_background(log_dir, move |logs| {
-                    // The review removes a directory with a note.
-                    if !may_have_note(&**logs.files(), &path) {
-                        remove_deleted(logs, &path);
-                    }
-                });
+                self.in_background(log_dir, move |logs| remove_leftover(logs, &path));
             }
         }
     }
@@ -396,9 +390,8 @@ impl Round {
         let now = self.spec.clock.now();
         let tasks = self.tasks.clone();
         let needs_room = self.full.contains(&replica.log_dir());
-        if replica.is_diskless() && tasks.contains(&Task::Retention) {
-            // A diskless log has only references. Retention needs the sizes of the real batches.
-            measure_segments(replica).await?;
+        if tasks.contains(&Task::Retention) {
+            replica.measure_references().await?;
         }
 
         // Retention goes by a time that other nodes confirm, since this node's clock may be wrong.
@@ -498,24 +491,6 @@ async fn flush(
         // The sync has panicked.
         Err(_) => Err(ErrorCode::UnknownServerError),
     }
-}
-
-/// Computes the real sizes of a diskless log's segments, if retention needs them. After a restart this reads all
-/// segments, which must not block the partition's thread.
-async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
-    let settings = replica.settings().log.clone();
-    if settings.retention_bytes < 0
-        && settings.tier.is_none_or(|tier| tier.local_retention_bytes < 0)
-    {
-        return Ok(());
-    }
-    let segments = replica.view().await?.segments();
-    let measuring = spawn_blocking(move || {
-        for segment in segments.iter() {
-            settings.counted_size(segment);
-        }
-    });
-    measuring.await.map_err(|_| ErrorCode::UnknownServerError)
 }
 
 /// Runs the upkeep `tasks` on one log, inside the partition's actor, and prepares the work that

@@ -11,14 +11,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::{Context, Handler};
 use tokio::sync::oneshot;
 
-use super::{Answer, PartitionActor, PartitionSpec, State, Written};
+use super::{Answer, PartitionActor, State, Written};
 use crate::partition::append::{Acks, AppendResult};
 use crate::partition::leading::Committed;
 use crate::partition::sole_copy::{Demands, UntilSynced};
-use crate::partition::undo;
 use vltava_log::Log;
 use vltava_log::append::Appended;
-use vltava_protocol::error::{Error, ErrorCode};
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
 use vltava_runtime::faults;
 
@@ -142,22 +141,6 @@ pub(in crate::partition) struct Leadership {
     pub(super) epoch: LeaderEpoch,
 }
 
-/// Writes the markers for the transactions that are still open in a topic that `vltava undo` has
-/// restored. Each new leader does so, because the first may have failed before this replica got its
-/// markers.
-fn end_restored_transactions(
-    spec: &PartitionSpec,
-    log: &mut Log,
-    epoch: LeaderEpoch,
-) -> Result<(), Error> {
-    // The replica gets new settings before its log does, so it knows first of a mirror's start.
-    if spec.replica.settings().log.restored.is_none() {
-        return Ok(());
-    }
-    let committed_producers = undo::committed(&spec.table, &spec.replica);
-    log.end_restored_transactions(&committed_producers, epoch, spec.clock.now())
-}
-
 impl PartitionActor {
     /// Catches up with any change of the leadership. Called each time before records are written or
     /// committed.
@@ -178,7 +161,7 @@ impl PartitionActor {
                  this replica will compare its last batch with its leader's again");
         }
 
-        if begins_to_lead && let Err(error) = end_restored_transactions(&self.spec, log, epoch) {
+        if begins_to_lead && let Err(error) = self.spec.end_restored_transactions(log, epoch) {
             super::log_failed_write(&mut self.failed_write_at, log, &error);
             self.spec.replica.note_failed_write();
             // Restarts the actor if the write has left the log in a failed state.
@@ -270,25 +253,6 @@ impl PartitionActor {
         }
         // Restarts the actor if the log has failed, and otherwise sets the timer for `flush.ms`.
         self.check_log(ctx);
-    }
-
-    /// Updates the actor after other code has worked on the log.
-    pub(super) fn after_work(&mut self, ctx: &mut Context<Self>) {
-        self.publish_mirrored(ctx);
-        self.check_log(ctx);
-    }
-
-    /// Marks the whole log of a mirrored partition's leader as written. Its records do not come through the inbox.
-    pub(in crate::partition) fn publish_mirrored(&mut self, ctx: &mut Context<Self>) {
-        let leads = self.catch_up_with_leadership(ctx).may_lead;
-        let State::Open(log) = &self.state else { return };
-        if leads && !log.is_failed() && self.spec.replica.settings().is_mirrored {
-            let end = log.log_end_offset();
-            let truncations = log.truncations();
-            let written = Written { answers: Vec::new(), end, truncations };
-            // The fetcher's own sync may have failed on a full disk.
-            self.publish_or_sync(written, self.spec.clock.now(), ctx);
-        }
     }
 
     /// Moves the high watermark as far as possible, and starts the sync that a sole copy waits for.

@@ -1,11 +1,11 @@
-//! The partition's actor as the owner of its log: opens it for the first message that needs it, and closes it when the
-//! actor stops.
+//! The partition's actor as the owner of its log: opens it for the first message that needs it, catches up after other
+//! code has worked on it, and closes it when the actor stops.
 
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{ActorContext, AsyncContext, Context, Handler};
 use tokio::sync::oneshot;
 
-use super::{PartitionActor, PartitionSpec, SHORTAGE_RETRY, State};
+use super::{PartitionActor, PartitionSpec, SHORTAGE_RETRY, State, Written};
 use crate::partition::at_rest::AtRest;
 use crate::partition::status::Cause;
 use vltava_log::Log;
@@ -125,6 +125,25 @@ impl PartitionActor {
             self.watch.fail();
         }
         ctx.stop();
+    }
+
+    /// Updates the actor after other code has worked on the log.
+    pub(super) fn after_work(&mut self, ctx: &mut Context<Self>) {
+        self.publish_mirrored(ctx);
+        self.check_log(ctx);
+    }
+
+    /// Marks the whole log of a mirrored partition's leader as written. Its records do not come through the inbox.
+    fn publish_mirrored(&mut self, ctx: &mut Context<Self>) {
+        let leads = self.catch_up_with_leadership(ctx).may_lead;
+        let State::Open(log) = &self.state else { return };
+        if leads && !log.is_failed() && self.spec.replica.settings().is_mirrored {
+            let end = log.log_end_offset();
+            let truncations = log.truncations();
+            let written = Written { answers: Vec::new(), end, truncations };
+            // The fetcher's own sync may have failed on a full disk.
+            self.publish_or_sync(written, self.spec.clock.now(), ctx);
+        }
     }
 }
 

@@ -2,12 +2,13 @@
 //! Deleted records are *kept* on the disk for that time, each folder with a *note* that describes
 //! it. This file decides which records are kept, and gives them to a restored topic.
 //!
-//! [`vltava_log::undo`] has the files, `kept` ends their time, `holdings` lists them, and `purge` erases them.
-//! `unnoted` and `unreadable` find what that list may lack.
+//! [`vltava_log::undo`] has the files, `kept` and `review` end their time, `holdings` lists them, and
+//! `purge` erases them. `unnoted` and `unreadable` find what that list may lack.
 
 mod holdings;
 pub(super) mod purge;
-pub(super) mod reused_names;
+mod reused_names;
+mod review;
 mod unnoted;
 mod unreadable;
 
@@ -21,24 +22,30 @@ use arc_swap::ArcSwap;
 
 pub(super) use holdings::note_loss;
 pub use holdings::{holdings, keep_note};
+pub(super) use review::{Search, removable_folders};
 pub use unreadable::unreadable;
 
-use super::directories::set_aside;
+use super::actor::PartitionSpec;
+use super::configs::Changes;
+use super::directories::{Fate, set_aside};
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::status::Cause;
 use super::table::PartitionTable;
+use reused_names::ReusedNames;
 use vltava_config::Config;
 use vltava_log::kept::Kept;
 use vltava_log::manager::LogManager;
+use vltava_log::settings::LogSettings;
 use vltava_log::undo::{PrefixSource, Restored, Settings};
 use vltava_log::{Log, partition_metadata};
+use vltava_metadata::configs::ResourceType;
 use vltava_metadata::unreadable::is_unreadable;
 use vltava_metadata::{Image, mirrors, undo};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::extensions::setting::UNDO;
-use vltava_protocol::types::{Millis, NONE, OFFSETS_TOPIC, TopicPartition};
+use vltava_protocol::types::{LeaderEpoch, Millis, NONE, OFFSETS_TOPIC, TopicPartition};
 use vltava_protocol::undo::{Change, Limits, Source, UndoManifest, Whole};
 use vltava_runtime::task;
 
@@ -48,7 +55,15 @@ const SHORT_DELAY_MS: Millis = 60_000;
 const TRANSIENT_SUFFIX: &str = "-repartition";
 
 /// A change of a retention or a policy, with its key and its time.
-pub(super) type Limit = (String, Millis, Limits);
+type Limit = (String, Millis, Limits);
+
+/// What the manager remembers of the metadata, to compute the undo settings of topics.
+#[derive(Default)]
+pub(super) struct UndoState {
+    /// The changes of retentions and policies that can be undone.
+    limits: Vec<Limit>,
+    reused_names: ReusedNames,
+}
 
 /// Returns all changes of a retention or a policy that the metadata has, the oldest first.
 fn read_limits(image: &Image) -> Vec<Limit> {
@@ -95,7 +110,7 @@ fn is_missing(logs: &LogManager, dir: &Path) -> io::Result<bool> {
 /// How `topic` has begun with kept records, if it has. That no longer counts while it is mirrored:
 /// its batches then have the leader epochs of the source, and only the source ends their
 /// transactions.
-pub(super) fn restored(image: &Image, topic: &str) -> Option<Restored> {
+fn restored(image: &Image, topic: &str) -> Option<Restored> {
     let source = undo::source(image, image.topics.id(topic)?)?;
     if mirrors::is_mirrored(image, topic) {
         return None;
@@ -114,9 +129,10 @@ impl PartitionManager {
     /// Brings the state of `vltava undo` up to date with new metadata and settings.
     ///
     /// Its main part is the list of "limits": the changes of a retention or a cleanup policy that can
-    /// still be undone, so that the records which they delete must be kept. Returns the changes that
-    /// have entered or left that list.
-    pub(super) fn update_undo_state(&mut self, before: &Image, image: &Image) -> Vec<Limits> {
+    /// still be undone, so that the records which they delete must be kept. Adds to `changes` the
+    /// topics whose limits have entered or left that list.
+    pub(super) fn update_undo(&mut self, before: &Image, image: &Image, changes: &mut Changes) {
+        self.undo_state.reused_names.update(before, image);
         let window_ms = self.spec.config.load().undo_window_ms();
         let window_before_ms = self.config.undo_window_ms();
         // Keep track of the metadata entries that a later release has written, and that this
@@ -133,7 +149,8 @@ impl PartitionManager {
         // count again.
         let must_reread = window_ms > window_before_ms
             || image.configs.differing_copies(&before.configs).any(|key| key.starts_with(UNDO));
-        let mut current = if must_reread { read_limits(image) } else { self.limits.clone() };
+        let limits = &mut self.undo_state.limits;
+        let mut current = if must_reread { read_limits(image) } else { limits.clone() };
 
         // No change leaves the window while deletions are paused.
         let now_unless_paused = self.spec.table.deletions().expiry_time(&self.spec.clock);
@@ -142,15 +159,28 @@ impl PartitionManager {
             window_ms > 0 && now_unless_paused.is_none_or(is_recent)
         });
 
-        let changed = symmetric_difference(&self.limits, &current);
-        self.limits = current;
-        changed
+        for change in symmetric_difference(limits, &current) {
+            changes.broker |= ResourceType(change.resource_type) != ResourceType::TOPIC;
+            changes.topics.insert(change.resource.into());
+        }
+        *limits = current;
+    }
+
+    /// Adds to the settings of a topic's logs what they keep of deleted records, and how it was restored.
+    pub(super) fn configure_undo(&self, log: &mut Arc<LogSettings>, image: &Image, topic: &str) {
+        let restored = restored(image, topic);
+        let undo = self.undo_settings(image, topic);
+        // Topics share their log settings, unless these make them differ.
+        if undo.is_some() || restored.is_some() {
+            let log = Arc::make_mut(log);
+            log.gaps_until = undo.as_ref().and(self.undo_state.reused_names.gaps_until(topic));
+            log.undo = undo;
+            log.restored = restored;
+        }
     }
 
     /// Returns the undo settings of a topic's logs, or `None` if they keep no deleted records.
-    pub(super) fn undo_settings(&self, image: &Image, topic: &str) -> Option<Settings> {
-        // Kafka Streams deletes the records of its `-repartition` topics as soon as it has read
-        // them.
+    fn undo_settings(&self, image: &Image, topic: &str) -> Option<Settings> {
         let is_off =
             self.spec.config.load().undo_window_ms() == 0 || topic.ends_with(TRANSIENT_SUFFIX);
         // An "obstacle" is a property of the topic that rules undo out.
@@ -159,14 +189,11 @@ impl PartitionManager {
         }
 
         let node = self.spec.node_id.to_string();
-        // A producer may go on with a transaction that wrote to another topic of this name. Until
-        // such transactions have ended, the log tolerates gaps in the sequence numbers.
-        let gaps_until = self.reused_names.gaps_until(topic);
-        let mut settings = Settings { gaps_until, ..Settings::default() };
+        let mut settings = Settings::default();
 
         // The logs label what they keep with the newest change of retention or policy that applies
         // to the topic. The list is sorted by time, so the last match wins.
-        for (change_id, time, change) in &self.limits {
+        for (change_id, time, change) in &self.undo_state.limits {
             let changed_settings = undo::applying(change, image, topic, &node);
             if changed_settings.is_empty() {
                 continue;
@@ -190,10 +217,73 @@ pub(super) struct Undo {
 }
 
 impl Undo {
+    /// Whether a coordinator's notes may have been lost: its directory is missing, although the
+    /// partition has had earlier leaders. Ask before the log is opened. Waits for the disk.
+    pub(super) fn may_lack_notes(&self, replica: &Replica) -> io::Result<bool> {
+        if !may_have_notes(&self.config.load(), replica) || replica.leader_epoch() <= 0 {
+            return Ok(false);
+        }
+        let dir = self.logs.path_of(replica.log_dir(), &replica.name)?;
+        Ok(self.logs.files().list(&dir).is_err())
+    }
+
+    /// Completes a log that has begun with the kept records that `restored` describes.
+    pub(super) fn finish_restore(
+        &self,
+        replica: &Replica,
+        log: &mut Log,
+        restored: &(UndoManifest, Whole),
+        now: Millis,
+    ) -> Result<(), Error> {
+        // Followers adopt a log start only if a deletion explains it. So record a deletion up to the
+        // present start, which removes no record.
+        log.delete_records(log.log_start_offset())?;
+        // On the leader, this cuts the log at the kept records' end and ends its open transactions.
+        let producers = committed(&self.table, replica);
+        let epoch = replica.leader_epoch();
+        self.logs.finish_restored((replica.log_dir(), log), restored, &producers, epoch, now)?;
+        Ok(())
+    }
+
+    /// Records in the directory of an opened log whether it [may lack](Self::may_lack_notes) notes.
+    pub(super) fn note_opening(&self, replica: &Replica, log: &Log, may_lack: bool, now: Millis) {
+        if may_lack {
+            note_loss(&self.logs, replica, &log.dir(), now);
+        }
+        // Only a leader notes a DeleteRecords request. While the partition has its first leader, no
+        // such note can have gone with an earlier directory.
+        let is_new_partition = replica.leader_epoch() == 0 && log.log_end_offset() == 0;
+        if is_new_partition && log.settings().undo.is_some() {
+            log.note_complete_from(now.saturating_sub(self.config.load().undo_window_ms()));
+        }
+    }
+
+    /// Saves what must outlive a replica that is about to be removed.
+    pub(super) async fn before_removal(&self, replica: &Arc<Replica>, fate: Fate) {
+        match fate {
+            Fate::Deleted => self.note_deletion(replica).await,
+            Fate::Moved => {
+                if may_have_notes(&self.config.load(), replica) {
+                    self.table.miss_note(self.clock.now());
+                }
+            }
+            // No undo can reach the deleted records inside a stray.
+            Fate::Kept => {
+                let logs = self.logs.clone();
+                let stray = replica.clone();
+                let view = replica.open_view();
+                let leaving =
+                    move || logs.leave_undo_folders(stray.log_dir(), &stray.name, view.as_deref());
+                // An error means that the node is stopping.
+                let _ = replica.device().run_to_end(leaving).await;
+            }
+        }
+    }
+
     /// Writes a line in the node's log for the replica of a deleted topic. Also writes a note into
     /// its directory if that must survive a restart: because the topic may be restored, or has a
     /// long `file.delete.delay.ms`. Does nothing if the topic still exists.
-    pub(super) async fn note_deletion(&self, replica: &Arc<Replica>) {
+    async fn note_deletion(&self, replica: &Arc<Replica>) {
         let image = self.table.image.load();
         let topic_id = replica.id.topic_id;
         if image.topics.by_id(topic_id).is_some() {
@@ -320,9 +410,8 @@ impl Undo {
     /// If `vltava undo` has created the replica's topic to restore deleted records, moves these
     /// records into the replica's directory. Called before the log is opened. Waits for the disk.
     ///
-    /// A result of `Some` means that the restore is unfinished: the caller must open the log, and
-    /// pass the result to [`LogManager::finish_restored`]. Fails if the replica would lead, and its
-    /// kept records are gone.
+    /// A result of `Some` means that the restore is unfinished: [`Undo::finish_restore`] ends it.
+    /// Fails if the replica would lead, and its kept records are gone.
     pub(super) fn restore(
         &self,
         replica: &Replica,
@@ -412,6 +501,23 @@ impl Undo {
     }
 }
 
+impl PartitionSpec {
+    /// Writes the markers for the transactions that are still open in a restored topic. Each new
+    /// leader does so, because the first may have failed before this replica got its markers.
+    pub(super) fn end_restored_transactions(
+        &self,
+        log: &mut Log,
+        epoch: LeaderEpoch,
+    ) -> Result<(), Error> {
+        // The replica gets new settings before its log does, so it knows first of a mirror's start.
+        if self.replica.settings().log.restored.is_none() {
+            return Ok(());
+        }
+        let producers = committed(&self.table, &self.replica);
+        log.end_restored_transactions(&producers, epoch, self.clock.now())
+    }
+}
+
 /// Tells the operator how many records of a deleted topic a log has, if any.
 fn log_deletion(log: &Log, can_be_undone: bool) {
     // A test can make the node pause or panic here.
@@ -430,13 +536,13 @@ pub(super) fn may_have_notes(config: &Config, replica: &Replica) -> bool {
 }
 
 /// The producers whose transactions, if they are open in the kept records of this replica, were committed.
-pub(super) fn committed(table: &PartitionTable, replica: &Replica) -> Vec<i64> {
+fn committed(table: &PartitionTable, replica: &Replica) -> Vec<i64> {
     let source = undo::source(&table.image.load(), replica.id.topic_id);
     source.map(|source| source.committed).unwrap_or_default()
 }
 
 /// Syncs the log of a deleted topic. Waits for the disk.
-pub(super) fn settle(logs: &LogManager, kept: &Kept, now: Millis) {
+fn settle(logs: &LogManager, kept: &Kept, now: Millis) {
     if let Err(error) = logs.check_deleted_log(kept, now) {
         tracing::warn!(folder = %kept.path.display(), %error, "cannot check the log of a deleted topic; will retry");
     }

@@ -28,10 +28,20 @@ use vltava_protocol::undo::{Cause, Order, UndoManifest};
 
 /// The longest search in the object store. The tool that asks must get its answer.
 const STORE_WITHIN: Duration = Duration::from_secs(10);
+/// How often the orders are carried out.
+const PURGE_EVERY: Duration = Duration::from_secs(1);
+
+/// Carries out the purge orders for as long as the cleaner runs.
+pub(in crate::partition) async fn run(spec: CleanerSpec) {
+    loop {
+        tokio::time::sleep(PURGE_EVERY).await;
+        purge(spec.clone()).await;
+    }
+}
 
 /// Carries out all purge orders once: in the folders of each log directory, and then in the logs.
 /// Failures are only logged, since the orders are repeated.
-pub(in crate::partition) async fn purge(spec: CleanerSpec) {
+async fn purge(spec: CleanerSpec) {
     let config = spec.config.load_full();
     for Order { topic, time } in
         config.undo_purge_orders().iter().filter_map(|order| Order::parse(order))
@@ -51,8 +61,7 @@ pub(in crate::partition) async fn purge(spec: CleanerSpec) {
         let local_replicas = spec.table.filtered(|replica| {
             replica.name.topic == topic
                 && !replica.is_offline()
-                && !replica.is_tiered()
-                && !replica.is_diskless()
+                && !replica.uses_object_store()
                 && !replica.device().is_stuck()
         });
         for replica in local_replicas {

@@ -14,11 +14,11 @@ const ENDED_WITHIN_MS: Millis = 60 * 60 * 1_000;
 /// The time of each deletion or restoration of a topic that the metadata stores for undo, by the
 /// topic's name and the key of the entry.
 #[derive(Debug, Default)]
-pub(in crate::partition) struct ReusedNames(BTreeMap<(String, String), Millis>);
+pub(super) struct ReusedNames(BTreeMap<(String, String), Millis>);
 
 impl ReusedNames {
     /// Applies the entries that have come or gone since the image `before`.
-    pub(in crate::partition) fn update(&mut self, before: &Image, image: &Image) {
+    pub(super) fn update(&mut self, before: &Image, image: &Image) {
         for key in
             image.configs.differing_copies(&before.configs).filter(|key| key.starts_with(UNDO))
         {
@@ -29,8 +29,8 @@ impl ReusedNames {
         }
     }
 
-    /// See [`vltava_log::undo::Settings::gaps_until`].
-    pub(in crate::partition) fn gaps_until(&self, topic: &str) -> Option<Millis> {
+    /// See [`vltava_log::settings::LogSettings::gaps_until`].
+    pub(super) fn gaps_until(&self, topic: &str) -> Option<Millis> {
         let acts = self.0.range((topic.to_owned(), String::new())..);
         let times = acts.take_while(|((name, _), _)| name == topic).map(|(_, time)| *time);
         times.max().map(|time| time.saturating_add(ENDED_WITHIN_MS))
