@@ -6,20 +6,21 @@
 
 use std::collections::HashMap;
 
+use crate::additions::{self, may_be_outdated};
+use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::own_entries::OwnEntry;
 use vltava_metadata::own_settings::{
     self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, NO_MASTER_KEY, group_copy_name, is_own, own_keys,
     topic_copy_name,
 };
-use vltava_metadata::{Image, masks, mirrors, undo};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
 
 /// The name of a duplicated setting and its new value; none removes it.
-type Change = (String, Option<String>);
+pub(crate) type Change = (String, Option<String>);
 
 /// The records for `changes`, without those that have no effect.
 fn change_records(image: &Image, changes: Vec<Change>) -> impl Iterator<Item = VersionedRecord> {
@@ -68,34 +69,13 @@ pub(super) fn with_copies(
 }
 
 /// What the deletion of the topic `id` changes among the settings of all brokers: the copies of its
-/// Vltava-only settings go, and its mask (which fields readers must not see) is remembered. A change
-/// with the value `None` deletes the setting.
+/// Vltava-only settings go, and what a later topic must know of it is remembered.
 fn changes_for_removal(image: &Image, id: TopicId) -> Vec<Change> {
-    let mut changes: Vec<Change> = own_keys(ResourceType::TOPIC)
+    own_keys(ResourceType::TOPIC)
         .chain([FORMER_ENCRYPTION_KEY])
         .map(|key| (topic_copy_name(key, id), None))
-        .collect();
-
-    // If the topic had the id of its source topic, note that, so that a new mirror gets another id.
-    if mirrors::mirror_of(image, id).is_some_and(|mirror| mirror.source_topic == id) {
-        changes.push((mirrors::retired_key(id), Some(true.to_string())));
-    }
-
-    // The next topic of this name inherits the mask (`crate::masks::inherit`). A topic without a
-    // mask removes what an earlier one has left.
-    if let Some(name) = image.topics.name(id) {
-        let mask = masks::settings_of(image, name);
-        for key in [masks::MASKED_TAGS, masks::EXCEPT] {
-            let value = mask.and_then(|settings| settings.get(key)).cloned();
-            changes.push((own_settings::former_mask_name(key, name), value));
-        }
-        // If its record keys were shown as pseudonyms, the next topic must not show them in clear.
-        // The setting has one tag at most.
-        let key_tag = mask.and_then(|settings| masks::listed(settings, masks::KEY_TAG).pop());
-        let hidden_keys = own_settings::former_mask_name(own_settings::HIDDEN_KEYS, name);
-        changes.push((hidden_keys, key_tag.map(str::to_owned)));
-    }
-    changes
+        .chain(additions::remembered_of_deleted(image, id))
+        .collect()
 }
 
 /// The changes of duplicates that follow from one changed setting. Each is a duplicate's name and
@@ -111,13 +91,13 @@ fn changes_for_setting(
     let resource = &*config.resource_name;
     let key = &*config.name;
     let value = &config.value;
+    let topic_id = || created.get(resource).copied().or_else(|| image.topics.id(resource));
     match ResourceType(config.resource_type) {
         ResourceType::GROUP if is_own(ResourceType::GROUP, key) => {
             group_copy_name(key, resource).map(|name| (name, value.clone())).into_iter().collect()
         }
         ResourceType::TOPIC if key == ENCRYPTION_KEY => {
-            let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
-            let Some(id) = id else { return Vec::new() };
+            let Some(id) = topic_id() else { return Vec::new() };
             // A client that does not know this setting drops it when it uses AlterConfigs. That
             // must not turn encryption off. So besides the duplicate, a second entry holds the
             // *former* master key, with which new replicas are still encrypted.
@@ -135,33 +115,9 @@ fn changes_for_setting(
             vec![(topic_copy_name(key, id), value.clone()), former_key_change]
         }
         ResourceType::TOPIC if is_own(ResourceType::TOPIC, key) => {
-            let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
-            id.map(|id| (topic_copy_name(key, id), value.clone())).into_iter().collect()
+            topic_id().map(|id| (topic_copy_name(key, id), value.clone())).into_iter().collect()
         }
         _ => Vec::new(),
-    }
-}
-
-/// Whether a controller of Kafka may have left `entry` behind, when it removed a setting or a topic.
-fn may_be_outdated(image: &Image, entry: OwnEntry<'_>) -> bool {
-    match entry {
-        OwnEntry::TopicSetting { .. }
-        | OwnEntry::GroupSetting { .. }
-        | OwnEntry::FormerMasterKey => true,
-        OwnEntry::Mirror(id) | OwnEntry::MirrorPartition(id) | OwnEntry::Fence(id) => {
-            image.topics.by_id(id).is_none() && !undo::may_return(image, id)
-        }
-        OwnEntry::FormerMask
-        | OwnEntry::Undo
-        | OwnEntry::Table(_)
-        | OwnEntry::Capture(_)
-        | OwnEntry::LinkSetting { .. }
-        | OwnEntry::LinkCopy
-        | OwnEntry::RetiredId
-        | OwnEntry::Secret
-        | OwnEntry::Switch(_)
-        | OwnEntry::Moved
-        | OwnEntry::Unknown => false,
     }
 }
 
@@ -209,7 +165,7 @@ pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vltava_metadata::Delta;
+    use vltava_metadata::{Delta, masks};
     use vltava_protocol::types::Uuid;
     use vltava_protocol::wire::stored::metadata::{RemoveTopicRecord, TopicRecord};
 

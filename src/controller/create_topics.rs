@@ -17,14 +17,13 @@ use crate::elections::NO_LEADER;
 use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message};
 use crate::tenants::{self, TenantUsage};
-use crate::undo::{RequestStamp, inherit_mirror_entries};
+use crate::undo::{RequestStamp, asks_for_restore};
 use crate::{names, topic_rules};
 use vltava_config::topic_rules::Topic;
 use vltava_metadata::leader_racks::{LEADER_RACKS, LeaderRule, Rank};
 use vltava_metadata::placement;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::types::{LeaderEpoch, METADATA_TOPIC, NodeId, PartitionId, TopicId};
 use vltava_protocol::undo::Source;
 use vltava_protocol::wire::messages::create_topics::{
@@ -98,33 +97,23 @@ impl Machine {
             }
             if topic.name == METADATA_TOPIC {
                 let text = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
-                metadata_topic_results.push(refused_result(
-                    &topic.name,
-                    &ApiError::new(ErrorCode::InvalidRequest, text),
-                ));
+                let error = ApiError::new(ErrorCode::InvalidRequest, text);
+                metadata_topic_results.push(refused_result(&topic.name, &error));
                 continue;
             }
 
-            let outcome = self.create_topic(topic, None, stamp, &mut default_configs).and_then(
-                |(result, new_records)| {
-                    // A tenant's limit must not keep lost records from being restored.
-                    if asks_for_restore(topic) {
-                        permits.charge(tenants::count_new_partitions(&new_records))?;
-                        return Ok((result, new_records));
-                    }
-                    // Count the new partitions against the limits of the topic's tenants.
-                    let admitted =
-                        tenant_usage.admit(self.image(), &topic.name, new_records, permits)?;
-                    Ok((result, admitted))
-                },
-            );
-            match outcome {
-                Ok((result, new_records)) => {
-                    topics.push(result);
-                    records.extend(new_records);
+            let created = self.create_topic(topic, None, stamp, &mut default_configs);
+            let outcome = created.and_then(|(result, new)| {
+                // A tenant's limit must not keep lost records from being restored.
+                if asks_for_restore(topic) {
+                    permits.charge(tenants::count_new_partitions(&new))?;
+                    records.extend(new);
+                } else {
+                    records.extend(tenant_usage.admit(self.image(), &topic.name, new, permits)?);
                 }
-                Err(error) => topics.push(refused_result(&topic.name, &error)),
-            }
+                Ok(result)
+            });
+            topics.push(outcome.unwrap_or_else(|error| refused_result(&topic.name, &error)));
         }
 
         // The topics that were skipped above come last in the response.
@@ -179,30 +168,11 @@ impl Machine {
         stamp: Option<&RequestStamp>,
         default_configs: &mut DefaultConfigsCache,
     ) -> Result<(CreatableTopicResult, Vec<VersionedRecord>), ApiError> {
-        // The name of a restored topic is checked below, when it is known whether it replaces a
-        // topic.
-        let is_restored = stamp.is_some() && asks_for_restore(topic);
-        if !is_restored {
+        // The name of a restored topic is checked with its source, which may replace a topic.
+        if stamp.is_none() || !asks_for_restore(topic) {
             self.check_name(&topic.name)?;
         }
-        // Refuse the topic while the clients are moving to another cluster, which would lack it.
-        crate::mirrors::switches::check_new_topic(self.image(), &topic.name)?;
-
-        // `overrides` are the settings that the request gives. Check those for Iceberg tables, and
-        // refuse a secret for the pseudonyms of masked fields: only an existing topic may get one.
-        let mut overrides = overrides(topic)?;
-        crate::tables::check_new(self.image(), &self.config, &topic.name, &overrides)?;
-        crate::masks::check_secret(&overrides)?;
-        // For a restored topic, find the deleted records with which it begins.
-        let source = match stamp {
-            Some(stamp) => self.resolve_restore_source(&topic.name, &mut overrides, stamp)?,
-            None => None,
-        };
-        let namesake = source.as_ref().and_then(|source| source.namesake);
-        if is_restored && namesake.is_none() {
-            self.check_name(&topic.name)?;
-        }
-        crate::masks::inherit(self.image(), &self.config, &topic.name, &mut overrides)?;
+        let (overrides, source) = self.settings_of_new_topic(topic, stamp)?;
         let config_records =
             self.topic_config_records(&topic.name, &overrides, source.is_some())?;
 
@@ -210,12 +180,9 @@ impl Machine {
         let mut partitions = self.new_partitions(topic, leader_racks)?;
         debug_assert!(!partitions.is_empty(), "{} would have no partitions", topic.name);
         let replicas = partitions.first().map_or(0, |partition| partition.replicas.len());
-        let new_topic = Topic {
-            name: &topic.name,
-            partitions: partitions.len(),
-            replicas,
-            settings: &overrides,
-        };
+        let name = &topic.name;
+        let new_topic =
+            Topic { name, partitions: partitions.len(), replicas, settings: &overrides };
         match &source {
             // A rule must not keep lost records from being restored.
             Some(source) => {
@@ -232,7 +199,7 @@ impl Machine {
         let result = created_result(topic, topic_id, configs, &partitions);
 
         let mut records = Vec::new();
-        if let Some(namesake) = namesake {
+        if let Some(namesake) = source.as_ref().and_then(|source| source.namesake) {
             let removal = RemoveTopicRecord { topic_id: namesake, ..Default::default() };
             records.push((MetadataRecord::RemoveTopic(removal), 0));
         }
@@ -243,12 +210,8 @@ impl Machine {
         for (index, partition) in (0..).zip(&partitions) {
             records.push(self.partition_record(topic_id, index, partition, &leader_rule));
         }
-        // Tell the brokers with which of the kept records the restored topic begins.
-        if let Some(stamp) = stamp
-            && let Some(source) = source
-        {
-            records.extend(inherit_mirror_entries(self.image(), &source, &topic.name, topic_id));
-            records.extend(stamp.restored(&topic.name, topic_id, source));
+        if let Some((stamp, source)) = stamp.zip(source) {
+            records.extend(stamp.restored(self.image(), &topic.name, topic_id, source));
         }
         Ok((result, records))
     }
@@ -509,11 +472,6 @@ impl Machine {
     }
 }
 
-/// Whether the topic is to be restored from records that `vltava undo` has kept.
-fn asks_for_restore(topic: &CreatableTopic) -> bool {
-    topic.configs.iter().any(|config| config.name == UNDO_SOURCE)
-}
-
 fn created_result(
     topic: &CreatableTopic,
     topic_id: TopicId,
@@ -579,7 +537,7 @@ fn duplicates(request: &CreateTopicsRequest) -> BTreeSet<&str> {
 }
 
 /// The settings that the request gives the topic. Fails if one of them has no value.
-fn overrides(topic: &CreatableTopic) -> Result<BTreeMap<String, String>, ApiError> {
+pub(crate) fn overrides(topic: &CreatableTopic) -> Result<BTreeMap<String, String>, ApiError> {
     let null_names: Vec<&str> = topic
         .configs
         .iter()

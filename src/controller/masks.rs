@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::copies;
 use crate::topic_configs::topic_change;
 use vltava_config::Config;
 use vltava_metadata::Image;
@@ -97,6 +98,22 @@ fn keys_would_be_revealed(settings: &ConfigMap) -> ApiError {
     };
     let why = format!("Without {KEY_TAG}, all readers would get the real keys. {remedy}");
     ApiError::new(ErrorCode::InvalidConfig, why)
+}
+
+/// The entries that remember the mask of a deleted `topic`, for [`inherit`]. A topic without a mask
+/// removes what an earlier one has left.
+pub(crate) fn remember(image: &Image, topic: &str) -> [copies::Change; 3] {
+    let mask = masks::settings_of(image, topic);
+    let value = |key| mask.and_then(|settings| settings.get(key)).cloned();
+    // If its record keys were shown as pseudonyms, the next topic must not show them in clear.
+    // The setting has one tag at most.
+    let key_tag = mask.and_then(|settings| listed(settings, KEY_TAG).pop()).map(str::to_owned);
+    [
+        (MASKED_TAGS, value(MASKED_TAGS)),
+        (EXCEPT, value(EXCEPT)),
+        (own_settings::HIDDEN_KEYS, key_tag),
+    ]
+    .map(|(key, value)| (own_settings::former_mask_name(key, topic), value))
 }
 
 /// Adds to the `settings` of a new topic the mask of the deleted topic that had its name.

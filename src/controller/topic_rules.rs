@@ -8,18 +8,19 @@
 use std::collections::BTreeSet;
 
 use vltava_config::dynamic::Settings;
-use vltava_config::keys::{self, Mark, TOPIC};
+use vltava_config::keys::{self, TOPIC};
 use vltava_config::topic_rules::{self, Rule, Topic, TopicRules};
 use vltava_config::{Config, Overlay};
+use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::topics::TopicImage;
-use vltava_metadata::{Image, mirrors};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{
-    APPLIED_TOPIC, CAPTURES_TOPIC, NodeId, OFFSETS_TOPIC, PartitionId, REMOTE_LOG_TOPIC,
-    SHARE_TOPIC, TRANSACTION_TOPIC,
+    APPLIED_TOPIC, NodeId, OFFSETS_TOPIC, PartitionId, REMOTE_LOG_TOPIC, SHARE_TOPIC,
+    TRANSACTION_TOPIC,
 };
 
+use crate::additions::{self, is_exempt_from_rules};
 use crate::requests::Rights;
 
 pub use crate::configs::{check_incremental_rules, check_replacement_rules};
@@ -29,7 +30,7 @@ type Checked = Result<(), ApiError>;
 /// Whether the cluster itself needs the topic. A name with `__` is not enough: anybody can choose one.
 fn is_internal(config: &Config, name: &str) -> bool {
     [APPLIED_TOPIC, OFFSETS_TOPIC, TRANSACTION_TOPIC, SHARE_TOPIC, REMOTE_LOG_TOPIC].contains(&name)
-        || name == CAPTURES_TOPIC
+        || additions::internal_topic(config, name).is_some()
         || name == config.schema_registry_topic()
         || name == config.audit_log_topic()
 }
@@ -138,14 +139,10 @@ pub(crate) fn check_settings(
     let Some(topic) = image.topics.by_name(name) else { return Ok(()) };
     let Some(rules) = rules_for(config, name) else { return Ok(()) };
 
-    // A mirror must follow its source even against a rule: with a shorter retention, for example,
-    // it would lose records. Only a newly broken rule is refused, so the mirrored changes are put
-    // into `former_settings` too, as if the topic had always had them.
-    let follows_source = rights.may_sync_mirror && mirrors::is_mirrored(image, name);
-    let mirrored_changes = changes
-        .iter()
-        .filter(|(key, _)| follows_source && keys::is_marked(TOPIC, key, Mark::Mirrored));
-    let former_settings = apply_changes(stored_settings(image, kind, name), mirrored_changes);
+    // Only a newly broken rule is refused, so the exempt changes are put into `former_settings`
+    // too, as if the topic had always had them.
+    let exempt = changes.iter().filter(|(key, _)| is_exempt_from_rules(image, rights, name, key));
+    let former_settings = apply_changes(stored_settings(image, kind, name), exempt);
     let settings = &apply_changes(former_settings.clone(), changes);
     // Check the topic once for each number of replicas that its partitions have. The rules are the
     // same before and after the change.

@@ -7,7 +7,7 @@
 
 mod changes;
 mod partitions;
-mod settings;
+pub(crate) mod settings;
 
 use crate::machine::Machine;
 use crate::requests::{ControllerRequest, RequestContext};

@@ -1,4 +1,4 @@
-//! Describes changes of settings, quotas and mirrors for the cluster's history, a log for
+//! Describes changes of settings and quotas for the cluster's history, a log for
 //! operators, with their old and new values. It shows no value that DescribeConfigs hides. Pure.
 
 use vltava_config::describe::is_broker_secret;
@@ -8,15 +8,10 @@ use vltava_metadata::own_entries::OwnEntry;
 use vltava_metadata::quotas::QuotaEntity;
 use vltava_protocol::events::{Change, Event, HIDDEN, Kind};
 use vltava_protocol::extensions::setting::HEALER_JOURNAL;
-use vltava_protocol::json::decode;
-use vltava_protocol::mirrors::link;
-use vltava_protocol::mirrors::state::Phase;
-use vltava_protocol::mirrors::switch::Switch;
-use vltava_protocol::undo::{self, DestructiveChange};
 use vltava_protocol::wire::stored::metadata::{ClientQuotaRecord, ConfigRecord};
 
 /// For the parameter `is_secret` of [`describe_change`].
-const NOT_SECRET: bool = false;
+pub(crate) const NOT_SECRET: bool = false;
 
 /// The event of a changed setting; `None` if the history does not show the change.
 pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Event> {
@@ -26,11 +21,8 @@ pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Ev
     if kind == ResourceType::BROKER
         && let Some(entry) = OwnEntry::named(name)
     {
-        return describe_own_entry(
-            image,
-            entry,
-            [image.configs.copies().get(name).cloned(), record.value.clone()],
-        );
+        let values = [image.configs.copies().get(name).cloned(), record.value.clone()];
+        return crate::additions::describe_own_entry(image, entry, values);
     }
 
     // Two settings would only be noise. Each reassignment sets the throttled replicas of its
@@ -57,77 +49,11 @@ pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Ev
         (ResourceType::BROKER, _) => {
             describe_change(name, " of all brokers", values, is_broker_secret(name))?
         }
-        _ => describe_change(
-            name,
-            &format!(" of the metrics subscription {owner}"),
-            values,
-            NOT_SECRET,
-        )?,
+        _ => {
+            let owner = format!(" of the metrics subscription {owner}");
+            describe_change(name, &owner, values, NOT_SECRET)?
+        }
     })
-}
-
-/// The event of a change of one of Vltava's own entries in the metadata. `values` are the old and
-/// the new value. Most entries have no event: they repeat a setting, or note the progress of some
-/// work.
-fn describe_own_entry(
-    image: &Image,
-    entry: OwnEntry<'_>,
-    values: [Option<String>; 2],
-) -> Option<Event> {
-    let [old_value, new_value] = &values;
-    match entry {
-        OwnEntry::Capture(capture) => crate::captures::history::describe(capture, values),
-        OwnEntry::Table(table) => {
-            let is_dropped = old_value.is_some() && new_value.is_none();
-            is_dropped.then(|| Kind::Cluster.event(format!("dropped the table {table}")))
-        }
-        // Only a restored topic gets an event: the other entries store deletions, which have events
-        // of their own.
-        OwnEntry::Undo => {
-            let [None, Some(act)] = &values else { return None };
-            let undo::Change::Restored(topic, _) = decode::<DestructiveChange>(act).ok()?.change
-            else {
-                return None;
-            };
-            Some(
-                Kind::Data
-                    .event("gave the topic the records that undo had kept")
-                    .with_topic(&topic),
-            )
-        }
-        OwnEntry::LinkSetting { link, key } => {
-            describe_change(key, &format!(" of the link {link}"), values, link::is_secret(key))
-        }
-        // A planned move of the clients to or from the cluster `peer` has reached another stage.
-        OwnEntry::Switch(peer) => {
-            let switch: Switch = decode(new_value.as_ref()?).ok()?;
-            Some(Kind::Cluster.event(format!(
-                "decided that this cluster {} the cluster {peer}",
-                switch.stage.words()
-            )))
-        }
-        // A fenced topic takes no writes, because its clients belong in the other cluster.
-        OwnEntry::Fence(id) => {
-            let text =
-                if new_value.is_some() { "fenced the topic" } else { "ended the topic's fence" };
-            Some(Kind::Data.event(text).with_topic(image.topics.name(id)?))
-        }
-        OwnEntry::Mirror(id) => {
-            let phases = values.map(|state| Some(Phase::decode(&state?)?.name().to_owned()));
-            let event = describe_change("the state of the mirror", "", phases, NOT_SECRET)?;
-            Some(event.with_topic(image.topics.name(id)?))
-        }
-        OwnEntry::TopicSetting { .. }
-        | OwnEntry::GroupSetting { .. }
-        | OwnEntry::FormerMasterKey
-        | OwnEntry::FormerMask
-        | OwnEntry::LinkCopy
-        | OwnEntry::MirrorPartition(_)
-        | OwnEntry::RetiredId
-        | OwnEntry::Secret
-        | OwnEntry::Moved
-        | OwnEntry::Unknown => None,
-    }
 }
 
 pub(super) fn describe_quota(image: &Image, record: &ClientQuotaRecord) -> Option<Event> {
@@ -141,17 +67,13 @@ pub(super) fn describe_quota(image: &Image, record: &ClientQuotaRecord) -> Optio
         Some(name) => format!("the {kind} {name}"),
         None => format!("each {kind}"),
     });
-    describe_change(
-        &record.key,
-        &format!(" of {}", Vec::from_iter(parts).join(" with ")),
-        values,
-        NOT_SECRET,
-    )
+    let owner = format!(" of {}", Vec::from_iter(parts).join(" with "));
+    describe_change(&record.key, &owner, values, NOT_SECRET)
 }
 
 /// The event of a setting whose `values` are the old and the new one; `None` if they are equal.
 /// `owner` follows the setting's name in the text, as in " of all brokers".
-pub(super) fn describe_change(
+pub(crate) fn describe_change(
     name: &str,
     owner: &str,
     values: [Option<String>; 2],

@@ -17,6 +17,7 @@
 //! A partition's report counts only in the leader epoch that it names, and raises that epoch. So a write that the
 //! leader began before the report cannot reach the log after it. A repeated request has no further effect.
 
+pub(crate) mod history;
 mod link_settings;
 mod links;
 mod producer_ids;

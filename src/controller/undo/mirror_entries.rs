@@ -47,7 +47,7 @@ pub(crate) fn settle_mirror_entries(
 
 /// The records that give the restored topic `id` the mirror entries of the deleted one. Under
 /// another `name` it is another topic, which no cluster has replaced or mirrored.
-pub(crate) fn inherit_mirror_entries(
+pub(super) fn inherit_mirror_entries(
     image: &Image,
     source: &Source,
     name: &str,

@@ -6,7 +6,8 @@ mod returning;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use mirror_entries::{inherit_mirror_entries, settle_mirror_entries};
+pub(crate) use mirror_entries::settle_mirror_entries;
+pub(crate) use returning::asks_for_restore;
 
 use crate::machine::Machine;
 use crate::requests::{ControllerRequest, RequestContext};
@@ -14,8 +15,9 @@ use vltava_metadata::configs::ResourceType;
 use vltava_metadata::{Image, own_settings, undo};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::events::{Event, Kind};
 use vltava_protocol::extensions::setting::UNDO;
-use vltava_protocol::json::encode;
+use vltava_protocol::json::{decode, encode};
 use vltava_protocol::types::{Millis, TopicId};
 use vltava_protocol::undo::{
     Account, Change, DestructiveChange, Limits, Obstacle, Source, Topic, WINDOW, undoes,
@@ -64,15 +66,30 @@ impl RequestStamp {
         Some(entry_record(key, Some(value?)))
     }
 
-    /// The record that tells brokers with which records a new topic begins.
+    /// The records that follow those of the restored topic `name`: its mirror entries, and the one
+    /// that tells brokers with which of the kept records it begins.
     pub(crate) fn restored(
         &self,
+        image: &Image,
         name: &str,
         id: TopicId,
         source: Source,
-    ) -> Option<VersionedRecord> {
-        self.record(undo::source_key(id), Change::Restored(name.to_owned(), source), None)
+    ) -> Vec<VersionedRecord> {
+        let mut records = mirror_entries::inherit_mirror_entries(image, &source, name, id);
+        let change = Change::Restored(name.to_owned(), source);
+        records.extend(self.record(undo::source_key(id), change, None));
+        records
     }
+}
+
+/// The event for the cluster's history of an entry that changes from the first of `values` to the
+/// second. Only a restored topic gets one: the other entries store deletions, which have their own.
+pub(crate) fn describe(values: &[Option<String>; 2]) -> Option<Event> {
+    let [None, Some(act)] = values else { return None };
+    let Change::Restored(topic, _) = decode::<DestructiveChange>(act).ok()?.change else {
+        return None;
+    };
+    Some(Kind::Data.event("gave the topic the records that undo had kept").with_topic(&topic))
 }
 
 fn encode_if_fits(act: &DestructiveChange) -> Option<String> {

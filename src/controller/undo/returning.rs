@@ -18,6 +18,7 @@ use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::json::decode;
 use vltava_protocol::types::{Millis, NodeId, OFFSETS_TOPIC, PartitionId, Uuid};
 use vltava_protocol::undo::{Account, Change, DestructiveChange, Source, Topic};
+use vltava_protocol::wire::messages::create_topics::CreatableTopic;
 use vltava_security::vocabulary::{self, Operation, PermissionType};
 
 /// ACLs that were removed so shortly before a topic count as removed with it. Tools remove them in either order.
@@ -46,6 +47,11 @@ pub(super) fn account(image: &Image, topic: &str) -> Account {
         }
     }
     Account { acls: topic_acls(image, topic), coordinators }
+}
+
+/// Whether the topic is to be restored from records that `vltava undo` has kept.
+pub(crate) fn asks_for_restore(topic: &CreatableTopic) -> bool {
+    topic.configs.iter().any(|config| config.name == UNDO_SOURCE)
 }
 
 impl Machine {
@@ -117,6 +123,9 @@ impl Machine {
             if !warnings.is_empty() {
                 return Err(ApiError::new(ErrorCode::PolicyViolation, warnings.join("\n")));
             }
+        }
+        if source.namesake.is_none() {
+            self.check_name(name)?;
         }
 
         *settings = former.settings;
