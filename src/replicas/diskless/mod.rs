@@ -5,7 +5,7 @@
 //!
 //! 1. `collector` gathers the batches of all partitions, uploads them, and appends their references, which followers
 //!    replicate. `gaps` keeps a producer's later batches out after one has failed.
-//! 2. For `api::handlers::fetch_diskless`, `resolving` turns references into batches, with the objects in `cache`.
+//! 2. For `api::diskless::fetch`, `resolving` turns references into batches, with the objects in `cache`.
 //! 3. A reference leaves the log by retention, or when tiered storage or the cleaner has stored the real batch.
 //!    `tiering::diskless_deleting` then deletes the objects that no replica needs.
 //!

@@ -198,6 +198,25 @@ pub(super) struct Change<'a> {
     pub(super) value: Option<&'a str>,
 }
 
+/// All changes of one resource, in AlterConfigs or IncrementalAlterConfigs.
+pub(super) struct ResourceChange<'a> {
+    pub(super) kind: ResourceType,
+    pub(super) name: &'a str,
+    pub(super) changes: Vec<Change<'a>>,
+    /// Whether it deletes all settings that it does not name.
+    pub(super) replaces_all: bool,
+}
+
+impl ResourceChange<'_> {
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.changes.iter().map(|change| change.name)
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<&Change<'_>> {
+        self.changes.iter().find(|change| change.name == key)
+    }
+}
+
 /// Refuses a resource that is named more than once.
 fn check_once(
     occurrences: &HashMap<NormalizedId<'_>, usize>,

@@ -56,9 +56,10 @@
 //! * `authentication/mod.rs`: logins and re-authentication.
 //! * `producer_ids.rs` hands out producer ids.
 //! * `injected/`: the faults of `dev --test`.
+//! * `additions.rs` has the places where a handler meets several of the features that Kafka lacks.
 //! * `masks/` masks fields for readers without the right.
 //! * `mirrors/` redirects clients after a planned switch to another cluster.
-//! * `undo/`, `diskless.rs`, `tenants.rs`, `tables.rs` and `captures.rs` have the parts of those features.
+//! * `undo/`, `diskless/`, `tenants.rs`, `tables.rs` and `captures.rs` have the parts of those features.
 //! * `auto_create.rs` creates topics on demand.
 //! * `questions.rs` has the questions that our tools and nodes ask a broker, each with its permission.
 //! * `clients.rs` counts what each client costs.
@@ -79,6 +80,7 @@ pub mod tenants;
 pub mod topic_usage;
 pub mod unread;
 
+mod additions;
 pub mod auto_create;
 pub mod clients;
 mod config_changes;

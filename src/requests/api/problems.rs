@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::context::{Call, Context};
-use super::permissions;
+use super::{additions, permissions};
 use vltava_groups::request::GroupRequest;
 use vltava_log::kept::Kind;
 use vltava_log::log_dir::LogDir;
@@ -13,20 +13,16 @@ use vltava_metadata::{Image, support, switches};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::problems::{AffectedNodes, Code, Problem};
-use vltava_protocol::types::{Millis, NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_protocol::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::status::{Cause, Status};
-use vltava_replicas::partition::undo::unreadable;
 use vltava_replicas::remote_log::SYSTEM_IS_OFF;
 use vltava_runtime::device::Health;
 use vltava_runtime::together::together;
 
 /// The most partitions that one problem lists by name.
-const NAMED_MAX: usize = 3;
-
-/// For how long the fence of a planned switch may refuse producers before that is a problem.
-const SWITCH_REFUSALS_MAX_MS: Millis = 10_000;
+pub(super) const NAMED_MAX: usize = 3;
 
 /// The timeout for reading a disk's free space.
 const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -90,33 +86,7 @@ pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
     problems.extend(losses(context));
     problems.extend(missing_records_problem(context));
     problems.extend(holes_problem(context));
-    problems.extend(unreadable_problem(context));
-    problems.extend(fenced_writes_problem(context));
-    problems.extend(context.audit.as_ref().and_then(|audit| audit.problem()));
-
-    // Readers of masked fields get no records while a record's schema is missing.
-    for (partition, wait) in context.schemas.waits.lasting().into_iter().take(NAMED_MAX) {
-        let place = if wait.offset < 0 {
-            partition.to_string()
-        } else {
-            format!("{partition} at offset {}", wait.offset)
-        };
-        let why = wait.why;
-        let problem = Code::SchemaAwaited
-            .problem(format!(
-                "readers of masked fields wait in {place} (docs/secure/masked-fields.md): {why}"
-            ))
-            .with_topic(&partition.topic, "readers of masked fields wait for a schema");
-        problems.push(problem);
-    }
-
-    // Only the first few problems of Iceberg tables are listed; `vltava tables` has all. The worst
-    // problem decides the node's health, so the mildest kind is sorted to the end, and cut first.
-    let mut table_problems = super::tables::problems(context);
-    table_problems.sort_by_key(|problem| problem.code == Code::TableRejects);
-    problems.extend(table_problems.into_iter().take(NAMED_MAX));
-    problems.extend(super::captures::problems(context));
-
+    problems.extend(additions::problems(context));
     problems.extend(notices(context));
     problems
 }
@@ -194,48 +164,6 @@ fn holes_problem(context: &Context) -> Option<Problem> {
         "records are missing in the middle of logs (docs/recovery.md): {}",
         list_names(logs)
     )))
-}
-
-/// The problem that producers try to write to fenced topics, if any do. They get an error after
-/// which they retry until their records time out, and so cannot tell anybody the cause.
-fn fenced_writes_problem(context: &Context) -> Option<Problem> {
-    let image = context.image();
-    let now = context.clock.now();
-    let mut topics = Vec::new();
-    for (topic, fence) in switches::fences(&image) {
-        // The serial number 0 marks the fence of a failover, where every refusal counts.
-        let tolerated_ms = if fence.is_failover() { 0 } else { SWITCH_REFUSALS_MAX_MS };
-        let refuses_producers = topic
-            .registrations()
-            .filter_map(|(id, _)| context.partitions.get(&id))
-            .filter_map(|replica| replica.fence_refusals.lock().lasted_ms(now))
-            .any(|lasted_ms| lasted_ms >= tolerated_ms);
-        if refuses_producers {
-            topics.push(topic.name.to_string());
-        }
-    }
-    if topics.is_empty() {
-        return None;
-    }
-
-    Some(Code::WritesFenced.problem(format!(
-        "producers are refused by a fence (docs/join/switching.md): {}. Move them to the cluster that \
-         has taken over, or finish the switch. If this cluster is to take the writes, run `vltava \
-         cluster-mirrors --unfence --execute`",
-        list_names(topics)
-    )))
-}
-
-/// The problem that notes for undo or entries of the metadata cannot be read, if there are any.
-fn unreadable_problem(context: &Context) -> Option<Problem> {
-    let since = context.clock.now().saturating_sub(context.config.load().undo_window_ms());
-    let names = unreadable(&context.partitions, context.logs.as_ref()?, since);
-    let count = names.len();
-    let text = format!(
-        "{count} notes for undo or entries of the metadata cannot be read, and are kept (docs/recover/undo.md): {}",
-        list_names(names)
-    );
-    (count > 0).then(|| Code::Unreadable.problem(text))
 }
 
 /// Lists what an operator should know although the node works: warnings about safety, data that is
@@ -323,7 +251,7 @@ fn set_aside_problem(context: &Context, kind: Kind, subject: &str) -> Option<Pro
 }
 
 /// Joins the first [`NAMED_MAX`] of `names` in sorted order, with an ellipsis if there are more.
-fn list_names(mut names: Vec<String>) -> String {
+pub(super) fn list_names(mut names: Vec<String>) -> String {
     let more = if names.len() > NAMED_MAX { ", …" } else { "" };
     names.sort_unstable();
     names.truncate(NAMED_MAX);

@@ -1,20 +1,28 @@
-//! The questions that Vltava's tools and nodes put into the tagged fields of DescribeLogDirs. A request with a question
-//! gets only the answer to it.
+//! The questions that Vltava's tools and nodes put into the tagged fields of DescribeLogDirs. A request with a
+//! [`Question`] gets only the answer to it. Any other gets the directories, with the reports that it asks for.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::context::Call;
 use super::permissions::{self, Permission};
-use super::{captures, clients, events, tables, tenants, topic_usage, unread};
+use super::{captures, clients, events, problems, tables, tenants, topic_usage, undo, unread};
+use vltava_client::problems::attach_services;
+use vltava_log::manager::LogManager;
 use vltava_log::names::ENCRYPTION_KEYS;
 use vltava_protocol::comparison::{self, Subject};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::{Private, decode, encode};
+use vltava_protocol::log_ends::{self, Report};
+use vltava_protocol::problems::attach;
 use vltava_protocol::unread::Position;
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
+use vltava_replicas::partition::log_ends::Surveyor;
+use vltava_replicas::partition::replica::Replica;
 
 /// A question, with its JSON if it has details.
 pub(super) enum Question<'a> {
@@ -115,6 +123,36 @@ impl<'a> Question<'a> {
         response.unknown_tags.push(tag, text.as_bytes());
         Ok(response)
     }
+}
+
+/// Adds the reports that come with the description of the directories. `is_wanted` accepts the
+/// replicas that the request names.
+pub(super) async fn add_reports(
+    call: &Call,
+    logs: &Arc<LogManager>,
+    is_wanted: impl Fn(&Replica) -> bool,
+    request_tags: &UnknownTags,
+    response_tags: &mut UnknownTags,
+) -> Result<(), ErrorCode> {
+    if request_tags.get(tag::LOG_ENDS).is_some() {
+        // The caller asks where the logs of partitions without a leader end.
+        let surveyor = Surveyor { table: call.context.partitions.clone(), logs: logs.clone() };
+        let mut leaderless = surveyor.leaderless();
+        leaderless.retain(|replica| is_wanted(replica));
+        // There is no earlier report to reuse. A report that lacks some replicas is sent too.
+        let (report, _) = surveyor.survey(&leaderless, &Report::new()).await;
+        log_ends::attach(response_tags, &report);
+    } else if request_tags.get(tag::REPORT).is_some() {
+        // Report the problems that the response has no field for, and the findings of the
+        // periodic health checks.
+        let mut node_problems = problems::beside_log_dirs(&call.context);
+        node_problems.extend(problems::health_check_findings(call, request_tags).await);
+        attach(request_tags, response_tags, &node_problems);
+    }
+    // Add the state of the external services that this node depends on.
+    attach_services(response_tags);
+    // `vltava undo` may ask for the deleted data that this node can still restore.
+    undo::list(call, request_tags, response_tags).await
 }
 
 fn details<T: Private>(json: &[u8]) -> Result<T, ErrorCode> {

@@ -9,7 +9,7 @@ use super::answer::Pending;
 use super::context::Call;
 use super::handlers::*;
 use super::throttle::TimeCharge;
-use super::{Refusal, frame};
+use super::{Refusal, additions, frame};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::api_key::{ApiKey, ListenerKind};
 use vltava_protocol::wire::codec::Reader;
@@ -97,7 +97,7 @@ static TABLE: &[Row] = &[
     row(ApiKey::DescribeAcls, describe_acls::handle),
     row(ApiKey::CreateAcls, create_acls::handle),
     row(ApiKey::DeleteAcls, delete_acls::handle),
-    simple!(DescribeConfigs, describe_configs::handle),
+    simple!(DescribeConfigs, additions::describe_configs),
     simple!(AlterConfigs, alter_configs::handle),
     simple!(AlterReplicaLogDirs, alter_replica_log_dirs::handle),
     or_code!(DescribeLogDirs, describe_log_dirs::handle),
@@ -109,7 +109,7 @@ static TABLE: &[Row] = &[
     or_code!(DescribeDelegationToken, delegation_tokens::describe),
     simple!(DeleteGroups, delete_groups::handle),
     simple!(ElectLeaders, elect_leaders::handle),
-    simple!(IncrementalAlterConfigs, incremental_alter_configs::handle),
+    simple!(IncrementalAlterConfigs, additions::alter_configs),
     simple!(AlterPartitionReassignments, alter_partition_reassignments::handle),
     or_message!(ListPartitionReassignments, list_partition_reassignments::handle),
     or_code!(OffsetDelete, offset_delete::handle),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::config_changes::current_config;
 use super::context::Context;
+use super::handlers::create_topics::refused_topic;
 use super::topic_defaults;
 use vltava_config::topic_rules::{Topic, TopicRules};
 use vltava_config::{Config, safety};
@@ -129,11 +130,8 @@ pub(super) async fn take_out_refused_topics(
         let new_topic = Topic { name: &topic.name, partitions, replicas, settings: &settings };
         rules.judge(|_, config| check_new_topic(config, new_topic))
     };
-    take_refused(&mut request.topics, check, |topic, error| CreatableTopicResult {
-        name: topic.name.clone(),
-        error_code: error.code.code(),
-        error_message: error.message,
-        ..Default::default()
+    take_refused(&mut request.topics, check, |topic, error| {
+        refused_topic(topic.name.clone(), error)
     })
 }
 

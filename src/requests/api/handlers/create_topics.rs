@@ -11,9 +11,8 @@
 use std::collections::BTreeMap;
 
 use crate::api::context::Call;
-use crate::api::diskless::refuse_diskless;
-use crate::api::{forward, permissions, topic_defaults, topic_rules, undo};
-use vltava_protocol::error::ErrorCode;
+use crate::api::{additions, forward, permissions, topic_defaults, topic_rules};
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::METADATA_TOPIC;
 use vltava_protocol::wire::messages::create_topics::{
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
@@ -40,16 +39,12 @@ pub(crate) async fn handle(call: Call, mut request: CreateTopicsRequest) -> Crea
         topic_defaults::apply_own(&call.context, &mut request).await;
     }
 
-    // Take out the topics that this node refuses: restores by `vltava undo` without the permission,
-    // diskless topics that some broker cannot serve, and topics that break the operator's rules.
-    let refused_restores = undo::take_out_denied_restores(&call, &mut request).await;
-    let refused_diskless = refuse_diskless(&call, &mut request).await;
+    let refused_by_additions = additions::take_out_refused_topics(&call, &mut request).await;
     let refused_by_rules = topic_rules::take_out_refused_topics(&call.context, &mut request).await;
 
     let mut response = create(&call, request).await;
     response.topics.extend(refused_by_rules);
-    response.topics.extend(refused_diskless);
-    response.topics.extend(refused_restores);
+    response.topics.extend(refused_by_additions);
 
     // The response shows a new topic's settings only to a caller who may describe them.
     for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
@@ -57,12 +52,8 @@ pub(crate) async fn handle(call: Call, mut request: CreateTopicsRequest) -> Crea
             hide_configs(topic);
         }
     }
-    response.topics.extend(denied.into_iter().map(|name| CreatableTopicResult {
-        name,
-        error_code: permissions::CREATE_TOPICS.error.code(),
-        error_message: Some("Authorization failed.".to_owned()),
-        ..Default::default()
-    }));
+    let error = ApiError::new(permissions::CREATE_TOPICS.error, "Authorization failed.");
+    response.topics.extend(denied.into_iter().map(|name| refused_topic(name, error.clone())));
     response
 }
 
@@ -93,11 +84,8 @@ async fn take_denied(call: &Call, request: &mut CreateTopicsRequest) -> Vec<Stri
     let denied = call
         .not_creatable(&permissions::CREATE_ANY_TOPIC, &permissions::CREATE_TOPICS, names)
         .await;
-    request
-        .topics
-        .extract_if(.., |topic| denied.contains(&topic.name))
-        .map(|topic| topic.name)
-        .collect()
+    let removed = request.topics.extract_if(.., |topic| denied.contains(&topic.name));
+    removed.map(|topic| topic.name).collect()
 }
 
 /// Removes the topic's settings from a result, for a caller who may not see them.
@@ -110,11 +98,13 @@ fn hide_configs(topic: &mut CreatableTopicResult) {
 }
 
 fn refused(request: &CreateTopicsRequest, code: ErrorCode) -> CreateTopicsResponse {
-    let topics = request.topics.iter().map(|topic| CreatableTopicResult {
-        name: topic.name.clone(),
-        error_code: code.code(),
-        error_message: Some(code.message().to_owned()),
-        ..Default::default()
-    });
+    let error = ApiError::new(code, code.message());
+    let topics =
+        request.topics.iter().map(|topic| refused_topic(topic.name.clone(), error.clone()));
     CreateTopicsResponse { topics: topics.collect(), ..Default::default() }
+}
+
+pub(in crate::api) fn refused_topic(name: String, error: ApiError) -> CreatableTopicResult {
+    let error_code = error.code.code();
+    CreatableTopicResult { name, error_code, error_message: error.message, ..Default::default() }
 }

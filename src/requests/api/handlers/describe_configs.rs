@@ -25,7 +25,6 @@ use vltava_metadata::configs::ResourceType;
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
-use vltava_protocol::mirrors::is_mirror_resource;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -44,16 +43,11 @@ const PERMISSIONS: [&permissions::Permission; 3] = [
     &permissions::DESCRIBE_GROUP_CONFIGS,
 ];
 
-/// Describes each resource that the caller may see. A request about mirrors goes to the mirror
-/// service as a whole.
+/// Describes each resource that the caller may see.
 pub(crate) async fn handle(
     call: Call,
     mut request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    if request.resources.iter().any(|resource| is_mirror_resource(resource.resource_type)) {
-        return call.context.mirrors.describe(&call, request).await;
-    }
-
     let image = call.context.image();
     let config = current_config(&call.context, &image);
     dedup::keep_first(&mut request.resources, |resource| {

@@ -13,15 +13,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::api::context::Call;
-use crate::api::questions::Question;
-use crate::api::{permissions, problems, undo};
-use vltava_client::problems::attach_services;
+use crate::api::questions::{self, Question};
+use crate::api::{permissions, problems};
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::extensions::tag;
-use vltava_protocol::log_ends::{self, Report};
-use vltava_protocol::problems::attach;
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
@@ -29,7 +25,6 @@ use vltava_protocol::wire::messages::describe_log_dirs::{
 };
 use vltava_replicas::partition::at_rest;
 use vltava_replicas::partition::future_log::Move;
-use vltava_replicas::partition::log_ends::Surveyor;
 use vltava_replicas::partition::replica::Replica;
 
 /// Answers the question in the request's tagged fields, if it has one, and otherwise describes the
@@ -83,26 +78,8 @@ async fn describe_directories(
 
     // Vltava's own additions go into tagged fields, which versions before 2 lack.
     if call.version >= 2 {
-        if request.unknown_tags.get(tag::LOG_ENDS).is_some() {
-            // The caller asks where the logs of partitions without a leader end.
-            let surveyor = Surveyor { table: call.context.partitions.clone(), logs: logs.clone() };
-            let mut leaderless = surveyor.leaderless();
-            leaderless.retain(|replica| is_wanted(replica));
-            // There is no earlier report to reuse. A report that lacks some replicas is sent too.
-            let (report, _) = surveyor.survey(&leaderless, &Report::new()).await;
-            log_ends::attach(&mut response.unknown_tags, &report);
-        } else if request.unknown_tags.get(tag::REPORT).is_some() {
-            // Report the problems that the response has no field for, and the findings of the
-            // periodic health checks.
-            let mut node_problems = problems::beside_log_dirs(&call.context);
-            node_problems
-                .extend(problems::health_check_findings(&call, &request.unknown_tags).await);
-            attach(&request.unknown_tags, &mut response.unknown_tags, &node_problems);
-        }
-        // Add the state of the external services that this node depends on.
-        attach_services(&mut response.unknown_tags);
-        // `vltava undo` may ask for the deleted data that this node can still restore.
-        undo::list(&call, &request.unknown_tags, &mut response.unknown_tags).await?;
+        let tags = &mut response.unknown_tags;
+        questions::add_reports(&call, logs, is_wanted, &request.unknown_tags, tags).await?;
     }
     Ok(response)
 }

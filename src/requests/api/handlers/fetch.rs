@@ -36,11 +36,12 @@ use smallvec::SmallVec;
 
 use super::fetch_follower::Follower;
 use super::fetch_read::{Limits, Read};
-use super::{clearance, fetch_access, fetch_answer, fetch_nearby, fetch_rounds, fetch_stream};
+use super::{fetch_access, fetch_answer, fetch_nearby, fetch_rounds, fetch_stream};
 use crate::api::answer::{Answer, Pending};
 use crate::api::clients::Use;
 use crate::api::context::Call;
 use crate::api::fetch_session::{Plan, SessionRequest, TopicRef, Wanted};
+use crate::api::masks::clearance;
 use crate::api::table::decode;
 use crate::api::{Refusal, frame, isolation};
 use vltava_client::consumer::gap;
@@ -146,7 +147,6 @@ async fn serve(
     if let Some(exempt_ids) = clear_copy {
         fetch_access::withhold_encrypted(call, &plan.wanted, &mut reads, exempt_ids);
     }
-    // Mask the fields that this reader may not see.
     let mut reads = clearance::mask_all(call, limits, &plan.wanted, reads).await;
     if explains_gaps {
         reads.explain_gaps(&plan.wanted);

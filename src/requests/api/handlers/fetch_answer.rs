@@ -16,11 +16,11 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::clearance::Cleared;
 use super::fetch_read::Read;
 use crate::api::answer::{Answer, Outgoing};
 use crate::api::context::{Call, Head};
 use crate::api::fetch_session::{TopicRef, Wanted};
+use crate::api::masks::clearance::Cleared;
 use crate::api::rope::Rope;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! Other modules serve records that need the disk (`fetch_cold`), that are only in remote storage
-//! (`fetch_remote`), or that belong to a diskless topic (`fetch_diskless`).
+//! (`fetch_remote`), or that belong to a diskless topic (`diskless::fetch`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +21,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::fetch_cold::{self, Loader};
-use super::fetch_diskless::REFERENCES_BYTES_MAX;
 use super::fetch_follower::{self, Follower};
 use super::fetch_nearby;
 use super::fetch_remote::Source;
 use crate::api::context::Call;
+use crate::api::diskless::fetch::REFERENCES_BYTES_MAX;
 use crate::api::fetch_session::{Outcome, Wanted};
 use crate::api::rope::{RESPONSE_COPY_BYTES_MAX, SLICE_COPY_BYTES_MAX};
 use vltava_log::files::page_cache::cached_only;
@@ -112,36 +112,36 @@ pub(super) enum Remainder {
 /// The result of reading one partition.
 pub(in crate::api) struct Read {
     /// The response's fields, without the records.
-    pub(super) data: PartitionData,
+    pub(in crate::api) data: PartitionData,
     /// The records, as byte ranges in files or in memory.
-    pub(super) slices: Vec<RecordsSlice>,
+    pub(in crate::api) slices: Vec<RecordsSlice>,
     /// The offset after the records of a read of the local log; otherwise −1.
     pub(super) next_offset: Offset,
     /// The bytes that count towards `min_bytes`. A partition that has reached its limit counts as full: waiting would
     /// not bring more.
-    pub(super) counted_bytes: usize,
+    pub(in crate::api) counted_bytes: usize,
     /// Whether there are later segments, so that the next fetch will find more at once.
-    pub(super) is_behind: bool,
+    pub(in crate::api) is_behind: bool,
     /// The end of a gap without records that starts at the fetch offset; −1 unless a read of the local log found no
     /// record.
-    pub(super) gap_end: Offset,
+    pub(in crate::api) gap_end: Offset,
     /// The leader epoch in which the partition was read.
     pub(super) leader_epoch: LeaderEpoch,
     /// The end of the visible records that this read saw. Only records beyond it are new, even if
     /// the limits left some out. `None` if there is nothing to wait for.
-    pub(super) visible_end: Option<Offset>,
+    pub(in crate::api) visible_end: Option<Offset>,
     /// Whether the partition must be read again.
     pub(super) remainder: Remainder,
     /// The time until which a quota withholds the records.
-    pub(super) withheld_until: Option<Instant>,
+    pub(in crate::api) withheld_until: Option<Instant>,
     /// The topic's metrics; none for errors that clients handle by themselves.
-    pub(super) traffic: Option<Arc<PartitionCounts>>,
+    pub(in crate::api) traffic: Option<Arc<PartitionCounts>>,
     /// Whether the leader waits for the follower's next fetch.
     pub(super) is_awaited: bool,
     /// Where the records are stored.
-    pub(super) source: Source,
+    pub(in crate::api) source: Source,
     /// The topic of the replica that a Fetch has read. Its name may belong to another topic by now.
-    pub(super) topic: TopicId,
+    pub(in crate::api) topic: TopicId,
     /// In a stream: the position after the records.
     pub(super) sent: Option<Sent>,
     /// For a follower that lags: see [`PartitionView::complete_from`].

@@ -21,9 +21,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::fetch_diskless::{self, RESOLVED_BYTES_MAX};
 use super::fetch_read::{Limits, Read, Room, aborted_transaction};
 use crate::api::context::Call;
+use crate::api::diskless::{self, fetch::RESOLVED_BYTES_MAX};
 use crate::api::fetch_session::Wanted;
 use vltava_log::view::RecordsSlice;
 use vltava_metrics::Metrics;
@@ -184,7 +184,7 @@ impl RemoteReads {
     ) -> Read {
         let left = room.left.min(RESOLVED_BYTES_MAX.saturating_sub(self.resolved_bytes));
         let (read, download) =
-            fetch_diskless::resolve(call, replica, wanted, Room { left, ..room }, read);
+            diskless::fetch::resolve(call, replica, wanted, Room { left, ..room }, read);
         self.resolved_bytes += read.bytes();
 
         if download.is_some() {
@@ -361,7 +361,7 @@ fn fill(read: &mut Read, records: &Records, order: &Order, room: Room) -> bool {
 }
 
 /// Sets a partition's error. If the error is transient, the response still waits for other records.
-pub(super) fn failed(read: Read, code: ErrorCode) -> Read {
+pub(in crate::api) fn failed(read: Read, code: ErrorCode) -> Read {
     let mut failed = Read::failed(read.data.partition_index, code);
     if matches!(code, ErrorCode::ReplicaNotAvailable | ErrorCode::KafkaStorageError) {
         failed.source = Source::Remote;

@@ -6,23 +6,16 @@
 //! node. INVALID_CONFIG: an invalid key or value, or a setting that cannot change at run time. The changes of a
 //! resource are applied all or none.
 
-use crate::api::config_changes::{self, Change, invalid_request};
+use crate::api::config_changes::{self, Change, ResourceChange, invalid_request};
 use crate::api::context::Call;
-use crate::api::masks::guards;
-use crate::api::masks::spelling::{Tags, refuse_misspelt_tags};
-use crate::api::schemas::protection::check_policy;
-use crate::api::{captures, forward, mirrors, permissions, tables, topic_rules};
+use crate::api::{additions, forward, permissions, topic_rules};
 use vltava_config::Config;
 use vltava_config::dynamic::Operation;
-use vltava_controller::requests::Rights;
 use vltava_controller::topic_rules::check_incremental_rules;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
-use vltava_metadata::masks::MASKED_TAGS;
-use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::error::ApiError;
 use vltava_protocol::events::Kind;
-use vltava_protocol::extensions::{CAPTURE_RESOURCE, TABLE_RESOURCE};
-use vltava_protocol::mirrors::is_mirror_resource;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
@@ -37,29 +30,11 @@ const PERMISSIONS: [&permissions::Permission; 3] = [
 ];
 
 /// Validates each resource on this node, changes log levels here, and forwards the other resources
-/// to the controller. Vltava's cluster mirrors, Iceberg tables and captures are managed through this API
-/// too, with resource types of their own, and have their own handlers.
+/// to the controller.
 pub(crate) async fn handle(
     call: Call,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    if request.resources.iter().any(|resource| is_mirror_resource(resource.resource_type)) {
-        return call.context.mirrors.alter(&call, request).await;
-    }
-    if let [resource] = &request.resources[..]
-        && [TABLE_RESOURCE, CAPTURE_RESOURCE].contains(&resource.resource_type)
-    {
-        let altered = if resource.resource_type == TABLE_RESOURCE {
-            tables::alter(&call, request.clone()).await
-        } else {
-            Box::pin(captures::alter(&call, request.clone())).await
-        };
-        return altered.unwrap_or_else(|error| {
-            let responses = vec![error_response(resource, &error)];
-            IncrementalAlterConfigsResponse { responses, ..Default::default() }
-        });
-    }
-
     // Check the permissions and the values, and then the operator's rules for topics.
     let image = call.context.image();
     let config = config_changes::current_config(&call.context, &image);
@@ -74,7 +49,7 @@ pub(crate) async fn handle(
         &config,
         PERMISSIONS,
         resources,
-        type_and_name,
+        |resource| (resource.resource_type, &resource.resource_name),
         Some(logger_permission),
         |resource| validate(&config, &image, resource, is_broker),
     )
@@ -82,93 +57,43 @@ pub(crate) async fn handle(
     let checked =
         topic_rules::refuse_settings(&call.context, resources, validated, check_incremental_rules)
             .await;
-    let changes = Vec::from_iter(resources.iter().map(|it| (guarded_change(it), tags_in(it))));
-    let checked = Box::pin(refuse_misspelt_tags(&call, changes, checked)).await;
+    let changes = Vec::from_iter(resources.iter().map(change_of));
+    let checked = additions::refuse_settings(&call, &changes, checked).await;
 
+    // Log levels are changed here. Any other resource that has passed is left to the controller.
     let mut local_results = Vec::with_capacity(resources.len());
     for (resource, result) in resources.iter().zip(checked) {
-        local_results
-            .push(result.and_then(|()| answer_locally(&call, resource, request.validate_only)));
+        let answer = || answer_logger(&call, resource, request.validate_only);
+        local_results.push(result.map(|()| is_logger(resource).then(answer)));
     }
 
-    let ask = async |resources| ask_controller(&call, &request, resources).await;
+    let ask = async |resources: Vec<_>| {
+        let rights =
+            additions::rights(&call, &Vec::from_iter(resources.iter().map(change_of))).await;
+        let forwarded = IncrementalAlterConfigsRequest { resources, ..request.clone() };
+        Ok(forward::ask_for_settings(&call, forwarded, rights).await?.responses)
+    };
     let responses =
         config_changes::forward_remaining(resources, local_results, ask, error_response).await;
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
-/// Checks that a valid change leaves masks and the schema registry intact. A change of log levels
-/// is then made, and its result returned. `None` leaves any other resource to the controller.
-fn answer_locally(
-    call: &Call,
-    resource: &AlterConfigsResource,
-    validate_only: bool,
-) -> Result<Option<AlterConfigsResourceResponse>, ApiError> {
-    check_protections(call, resource)?;
-    if !is_logger(resource) {
-        return Ok(None);
+fn change_of(resource: &AlterConfigsResource) -> ResourceChange<'_> {
+    // A resource with an unknown operation is refused by `validate`.
+    let changes = parse_changes(resource).unwrap_or_default();
+    let kind = ResourceType(resource.resource_type);
+    ResourceChange { kind, name: &resource.resource_name, changes, replaces_all: false }
+}
+
+fn parse_changes(resource: &AlterConfigsResource) -> Result<Vec<Change<'_>>, ApiError> {
+    let mut changes = Vec::with_capacity(resource.configs.len());
+    for change in &resource.configs {
+        let operation = Operation::from_code(change.config_operation).ok_or_else(|| {
+            invalid_request(format!("Unknown operations type {}", change.config_operation))
+        })?;
+        changes.push(Change { name: &change.name, operation, value: change.value.as_deref() });
     }
-    Ok(Some(answer_logger(call, resource, validate_only)))
-}
-
-/// Forwards `request` to the controller with only `resources`, and returns their results. The
-/// controller cannot check permissions itself, so two of the caller's rights go along.
-async fn ask_controller(
-    call: &Call,
-    request: &IncrementalAlterConfigsRequest,
-    resources: Vec<AlterConfigsResource>,
-) -> Result<Vec<AlterConfigsResourceResponse>, ErrorCode> {
-    // A topic's settings can hide the fields with certain tags from readers. A caller may uncover
-    // only the tags that it may see.
-    let changes = Vec::from_iter(resources.iter().map(guarded_change));
-    let visible_tags = guards::readable_resources(call, &changes).await;
-    // A mirror may give a topic the settings of its source, even against the operator's rules.
-    let names: Vec<&str> =
-        resources.iter().map(|resource| resource.resource_name.as_str()).collect();
-    let may_sync_mirror = mirrors::may_sync_mirror(call, &names).await;
-
-    let forwarded = IncrementalAlterConfigsRequest { resources, ..request.clone() };
-    let response =
-        forward::ask_for_settings(call, forwarded, Rights { visible_tags, may_sync_mirror })
-            .await?;
-    Ok(response.responses)
-}
-
-/// Describes the change of `resource` for the checks that protect masks.
-fn guarded_change(resource: &AlterConfigsResource) -> guards::Change<'_> {
-    let keys = resource.configs.iter().map(|change| change.name.as_str()).collect();
-    let (kind, name) = type_and_name(resource);
-    let tags = resource
-        .configs
-        .iter()
-        .find(|change| change.name == MASKED_TAGS)
-        .and_then(|change| change.value.as_deref());
-    guards::Change { kind: ResourceType(kind), name, tags, keys, replaces_all: false }
-}
-
-/// What the change of `resource` does with its value for `masked.tags`.
-fn tags_in(resource: &AlterConfigsResource) -> Tags {
-    let change = resource.configs.iter().find(|change| change.name == MASKED_TAGS);
-    match change.and_then(|change| Operation::from_code(change.config_operation)) {
-        Some(Operation::Set) => Tags::Set,
-        Some(Operation::Append) => Tags::Appended,
-        _ => Tags::Removed,
-    }
-}
-
-fn type_and_name(resource: &AlterConfigsResource) -> (i8, &str) {
-    (resource.resource_type, &resource.resource_name)
-}
-
-/// Rejects a change that would disable compaction of the schema registry's topic, or lift a mask unchecked.
-fn check_protections(call: &Call, resource: &AlterConfigsResource) -> Result<(), ApiError> {
-    guards::check_controller(call, &guarded_change(resource))?;
-    for change in resource.configs.iter().filter(|change| change.name == "cleanup.policy") {
-        let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);
-        let new_policy = if is_set { change.value.as_deref() } else { None };
-        check_policy(&call.context, type_and_name(resource), new_policy)?;
-    }
-    Ok(())
+    Ok(changes)
 }
 
 fn is_logger(resource: &AlterConfigsResource) -> bool {
@@ -177,23 +102,16 @@ fn is_logger(resource: &AlterConfigsResource) -> bool {
 
 /// Applies changes of log levels. They last until this node stops, and are not persisted.
 fn change_levels(call: &Call, resource: &AlterConfigsResource) {
-    let changes: Vec<_> = resource
-        .configs
-        .iter()
-        .map(|change| {
-            let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);
-            let level = if is_set { change.value.clone() } else { None };
-            (change.name.clone(), level)
-        })
-        .collect();
-    logging::change(changes.iter().map(|(name, level)| (name.as_str(), level.as_deref())));
+    let changes = Vec::from_iter(resource.configs.iter().map(|change| {
+        let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);
+        (change.name.as_str(), change.value.as_deref().filter(|_| is_set))
+    }));
+    logging::change(changes.iter().copied());
 
     let id = call.context.node_id;
     for (name, level) in changes {
-        let text = format!(
-            "set the log level of {name} on node {id} to {}",
-            level.as_deref().unwrap_or("its default")
-        );
+        let level = level.unwrap_or("its default");
+        let text = format!("set the log level of {name} on node {id} to {level}");
         call.record_change(Kind::Setting.event(text).with_node(id));
     }
 }
@@ -227,25 +145,13 @@ fn validate(
     is_broker: bool,
 ) -> Result<Option<Config>, ApiError> {
     // Each key may appear once, and needs a value unless it is deleted.
-    let keys: Vec<_> = resource
-        .configs
-        .iter()
-        .map(|change| {
-            let is_missing = change.value.is_none()
-                && Operation::from_code(change.config_operation) != Some(Operation::Delete);
-            (change.name.as_str(), is_missing)
-        })
-        .collect();
+    let keys = Vec::from_iter(resource.configs.iter().map(|change| {
+        let is_deleted = Operation::from_code(change.config_operation) == Some(Operation::Delete);
+        (change.name.as_str(), change.value.is_none() && !is_deleted)
+    }));
     config_changes::check_changes(&keys)?;
 
-    let mut changes = Vec::with_capacity(resource.configs.len());
-    for change in &resource.configs {
-        let operation = Operation::from_code(change.config_operation).ok_or_else(|| {
-            invalid_request(format!("Unknown operations type {}", change.config_operation))
-        })?;
-        changes.push(Change { name: &change.name, operation, value: change.value.as_deref() });
-    }
-
+    let changes = parse_changes(resource)?;
     let name = resource.resource_name.as_str();
     // A wrong TLS setting can cut a node off, and deleting it must always be possible.
     let not_deleted = changes.iter().filter(|change| change.operation != Operation::Delete);
@@ -262,13 +168,12 @@ fn validate(
     }
 }
 
-fn error_response(
+pub(in crate::api) fn error_response(
     resource: &AlterConfigsResource,
     error: &ApiError,
 ) -> AlterConfigsResourceResponse {
     // A caller that may not change log levels gets the error code without a message.
-    let silent = ResourceType(resource.resource_type) == ResourceType::BROKER_LOGGER
-        && error.code == permissions::INCREMENT_CONFIGS.error;
+    let silent = is_logger(resource) && error.code == permissions::INCREMENT_CONFIGS.error;
     AlterConfigsResourceResponse {
         error_code: error.code.code(),
         error_message: (!silent).then(|| error.text().to_owned()),

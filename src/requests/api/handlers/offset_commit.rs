@@ -15,37 +15,22 @@ use crate::api::undo;
 use vltava_groups::commit_messages::{CommitRequest, CommitResponse};
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::json::decode;
-use vltava_protocol::undo::Restoring;
 use vltava_protocol::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 
 /// Checks the permissions, and has the group's coordinator commit the offsets of the partitions
 /// that pass.
-///
-/// `vltava undo` commits offsets for a topic that it restores. It needs a permission on the cluster
-/// instead of those on the topics.
 pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
     if let Err(code) = call.check(&permissions::OFFSET_COMMIT, &request.group_id).await {
         return request.refused(code);
     }
 
     let has_ids = call.version >= 10;
-    let undo_tag = undo::restoration(&request, call.version);
-    let restores = undo_tag.is_some();
-    // The field describes the restoration. If it cannot be read, the commit could hit another topic
-    // of the same name, so it is refused.
-    if undo_tag.is_some_and(|json| decode::<Restoring>(json).is_err()) {
-        return request.refused(ErrorCode::InvalidRequest);
-    }
-
-    let mut response = if restores {
-        // The topic may not exist yet.
-        match call.check_cluster(&permissions::UNDO_OFFSETS).await {
-            Ok(()) => OffsetCommitResponse::default(),
-            Err(code) => return request.refused(code),
+    let mut response = match undo::check_restoration(&call, &request).await {
+        None => {
+            remove_refused(&call, &mut request, &permissions::OFFSET_COMMIT_TOPIC, has_ids).await
         }
-    } else {
-        remove_refused(&call, &mut request, &permissions::OFFSET_COMMIT_TOPIC, has_ids).await
+        Some(Ok(())) => OffsetCommitResponse::default(),
+        Some(Err(code)) => return request.refused(code),
     };
     if request.topics.is_empty() {
         return response;

@@ -26,6 +26,7 @@
 //! acks are −1, 0 or 1                        INVALID_REQUIRED_ACKS
 //! the topic is not the cluster's own         INVALID_TOPIC_EXCEPTION
 //! this node leads                            NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR
+//! it is no mirror; its tenant has room       POLICY_VIOLATION, KAFKA_STORAGE_ERROR
 //! enough replicas are in sync (acks −1)      NOT_ENOUGH_REPLICAS
 //! the batch and its records                  CORRUPT_MESSAGE, INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE …
 //! their schema ids, if the topic asks        INVALID_RECORD; REQUEST_TIMED_OUT while the registry cannot be read
@@ -62,7 +63,9 @@ use crate::api::schemas::validation::SchemaLoader;
 use crate::api::table::decode;
 use crate::api::time_slice::TimeSlice;
 use crate::api::undo::lost_topics;
-use crate::api::{OWN_MEMORY_FROM, Refusal, deadline, frame, framed, permissions};
+use crate::api::{
+    OWN_MEMORY_FROM, Refusal, additions, deadline, diskless, frame, framed, permissions,
+};
 use vltava_log::append::Appended;
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
@@ -77,7 +80,6 @@ use vltava_protocol::wire::messages::produce::{
 use vltava_protocol::wire::records::{self, Rejected, Validated};
 use vltava_quotas::Kind;
 use vltava_replicas::partition::append::{Acks, Append, AppendResult};
-use vltava_replicas::partition::mirrored::MIRRORED;
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::device::{CHECK_EVERY, Health};
 use vltava_runtime::turns::pause_if_due;
@@ -615,10 +617,6 @@ fn refused(replica: Option<&Arc<Replica>>, code: ErrorCode) -> Refused {
     (replica.cloned(), produce_check::rejected(code))
 }
 
-fn refused_with_message(code: ErrorCode, message: String) -> Refused {
-    (None, Rejected { message, ..produce_check::rejected(code) })
-}
-
 /// Makes the cheap checks of a batch, which do not read its records, and returns the partition's
 /// replica. The order of the checks decides which error a client gets: see the top of this file.
 fn admit(
@@ -656,15 +654,8 @@ fn admit(
 
     // Does the partition take records now?
     replica.check_leader(NONE).map_err(|code| refused(Some(&replica), code))?;
-    // A mirrored topic is a read-only copy from another cluster. `is_planted` switches on a
-    // deliberate bug, which the simulator must find.
-    if replica.settings().is_mirrored && !vltava_runtime::faults::is_planted("mirror-takes-writes")
-    {
-        return Err(refused_with_message(ErrorCode::PolicyViolation, MIRRORED.to_owned()));
-    }
-    // The topic's tenant may have used up its disk space.
-    if let Some(message) = call.context.tenants.refusal(&replica, records) {
-        return Err(refused_with_message(ErrorCode::KafkaStorageError, message));
+    if let Some((code, message)) = additions::refusal_of_batch(call, &replica, records) {
+        return Err((None, Rejected { message, ..produce_check::rejected(code) }));
     }
     if batch_context.acks == -1 && !replica.has_enough_in_sync() {
         return Err(refused(Some(&replica), ErrorCode::NotEnoughReplicas));
@@ -676,9 +667,6 @@ fn admit(
 }
 
 /// Passes a checked batch to its partition, and returns the state in which it awaits the reply.
-///
-/// The batch goes into the partition's inbox. A diskless topic stores its records in an object
-/// store instead, so its batch joins the next object that is uploaded.
 fn send(
     call: &Call,
     replica: Arc<Replica>,
@@ -713,16 +701,10 @@ fn send(
         attach_verification(call, id, &replica, &checked.header, &mut append);
     }
 
-    let sent = if !replica.is_diskless() {
-        replica.append(append)
-    } else if let Some(diskless) = call.context.partitions.diskless() {
-        replica.append_by_reference(diskless, checked.header, append).inspect(|()| {
-            // These bytes now count towards the diskless buffer instead of the request memory.
-            call.session.diskless_bytes.fetch_add(bytes, Ordering::Relaxed);
-        })
+    let sent = if replica.is_diskless() {
+        diskless::append(call, &replica, checked.header, append, bytes)
     } else {
-        // The topic is diskless, but this broker has no object store.
-        Err(ErrorCode::KafkaStorageError)
+        replica.append(append)
     };
     sent.map_err(|code| refused(Some(&replica), code))?;
 

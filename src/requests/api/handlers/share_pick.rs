@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::clearance::Cleared;
 use super::fetch_read::Read;
+use crate::api::masks::clearance::Cleared;
 use crate::api::share_session::Member;
 use vltava_log::view::{BatchWalk, PlacedBatch, RecordsSlice, slices_of};
 use vltava_protocol::clock::Clock;

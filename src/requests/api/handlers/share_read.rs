@@ -17,13 +17,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::clearance::{Cleared, ReaderMasks};
 use super::fetch_read::{self, Limits, Read, Room};
 use super::fetch_remote::{RemoteReads, Source};
 use super::share_pick;
 use crate::api::clients::Use;
 use crate::api::context::Call;
 use crate::api::fetch_session::{TopicRef, Wanted};
+use crate::api::masks::clearance::{Cleared, ReaderMasks};
 use crate::api::share_access::Topics;
 use crate::api::share_session::{Member, Outcome};
 use crate::api::{deadline, masks, permissions};
@@ -479,6 +479,9 @@ async fn acquire_all(
                 };
                 let (read, taken) =
                     acquire(&mut reader_masks, share, member, attempt.id, read, limits).await;
+                if !taken.slices.is_empty() {
+                    call.note_use(attempt.id.topic_id, Use::Reads);
+                }
                 attempt.read = Some(read);
                 taken
             }
@@ -563,9 +566,6 @@ async fn acquire(
 
     // The metrics count only the batches that are sent.
     read.count_part(&taken.slices);
-    if !taken.slices.is_empty() {
-        reader_masks.call.note_use(id.topic_id, Use::Reads);
-    }
     (read, taken)
 }
 

@@ -3,6 +3,7 @@
 //! The controller decides about settings (`controller::masks`), because only it knows the topic's
 //! current tags. It cannot check permissions itself, so a request brings their results along.
 
+use crate::api::config_changes::ResourceChange;
 use crate::api::context::{Call, Context};
 use crate::api::permissions::{self, Permission};
 use vltava_metadata::configs::{ConfigMap, ResourceType};
@@ -14,27 +15,18 @@ use vltava_protocol::types::{Millis, list_items};
 /// The most new tags whose permission is looked up for one change.
 const NEW_TAGS_MAX: usize = 64;
 
-/// A change of the settings of one resource.
-pub(in crate::api) struct Change<'a> {
-    pub(in crate::api) kind: ResourceType,
-    pub(in crate::api) name: &'a str,
-    /// The settings that it names.
-    pub(in crate::api) keys: Vec<&'a str>,
-    /// Its value for `masked.tags`.
-    pub(in crate::api) tags: Option<&'a str>,
-    /// Whether it deletes all settings that it does not name.
-    pub(in crate::api) replaces_all: bool,
-}
-
 /// Checks the permissions that the controller needs to decide about `changes`. Returns the names
 /// of the ACL resources that the caller may read: topics that the changes might copy into an
 /// Iceberg table, and tags of topics whose masks the changes might lift.
-pub(in crate::api) async fn readable_resources(call: &Call, changes: &[Change<'_>]) -> Vec<String> {
+pub(in crate::api) async fn readable_resources(
+    call: &Call,
+    changes: &[ResourceChange<'_>],
+) -> Vec<String> {
     let image = call.context.image();
     let no_settings = ConfigMap::new();
     let mut readable = Vec::new();
     for change in changes.iter().filter(|change| change.kind == ResourceType::TOPIC) {
-        let sets_table_mode = change.keys.contains(&tables::MODE);
+        let sets_table_mode = change.get(tables::MODE).is_some();
         if sets_table_mode && call.may(&permissions::BEGIN_TABLE, change.name).await {
             readable.push(change.name.to_owned());
         }
@@ -48,8 +40,9 @@ pub(in crate::api) async fn readable_resources(call: &Call, changes: &[Change<'_
         // Check the caller's right to each tag that the topic masks now. If the change sets
         // pseudonyms, also check the tags that it adds, because pseudonyms need the right to them.
         // A tag beyond `NEW_TAGS_MAX` is not checked, and so is not reported as readable.
-        let sets_pseudonyms = change.keys.contains(&masks::PSEUDONYM_TAGS);
-        let new_tags = if sets_pseudonyms { change.tags.unwrap_or_default() } else { "" };
+        let sets_pseudonyms = change.get(masks::PSEUDONYM_TAGS).is_some();
+        let tags = change.get(masks::MASKED_TAGS).and_then(|tags| tags.value);
+        let new_tags = if sets_pseudonyms { tags.unwrap_or_default() } else { "" };
         for tag in masks::tags_in(settings).chain(list_items(new_tags).take(NEW_TAGS_MAX)) {
             if call.may_see_tag(&permissions::LIFT_TAG, tag, change.name).await {
                 readable.push(tag_resource(tag, change.name));
@@ -61,20 +54,23 @@ pub(in crate::api) async fn readable_resources(call: &Call, changes: &[Change<'_
 
 /// Whether `change` sets or drops a setting on which the masks of a topic depend. `settings` are
 /// the topic's current ones.
-fn can_uncover_fields(change: &Change<'_>, settings: &ConfigMap) -> bool {
+fn can_uncover_fields(change: &ResourceChange<'_>, settings: &ConfigMap) -> bool {
     // A request that replaces all settings drops those that it does not name, except for
     // `masked.tags`, which the topic keeps.
     let dropped = settings
         .keys()
         .map(String::as_str)
         .filter(|key| change.replaces_all && *key != masks::MASKED_TAGS);
-    change.keys.iter().copied().chain(dropped).any(masks::can_uncover)
+    change.keys().chain(dropped).any(masks::can_uncover)
 }
 
 /// Refuses a change that could lift a mask, unless the active controller checks such changes. A
 /// controller of Apache Kafka does not. It can become active even though the cluster has refused
 /// its registration, because it is still a voter.
-pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Result<(), ApiError> {
+pub(in crate::api) fn check_controller(
+    call: &Call,
+    change: &ResourceChange<'_>,
+) -> Result<(), ApiError> {
     let context = &call.context;
     let image = call.context.image();
     let Some(leader) = context.quorum.leader_and_epoch().leader_id else { return Ok(()) };
@@ -85,12 +81,12 @@ pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Resu
 
     let can_lift = match change.kind {
         ResourceType::TOPIC => {
-            (change.replaces_all || change.keys.iter().copied().any(masks::can_uncover))
+            (change.replaces_all || change.keys().any(masks::can_uncover))
                 && masks::settings_of(&image, change.name).is_some()
         }
         // The brokers' default settings hold a copy of the topics' masked tags.
         ResourceType::BROKER if change.name.is_empty() => {
-            (change.replaces_all || change.keys.iter().copied().any(own_settings::is_reserved))
+            (change.replaces_all || change.keys().any(own_settings::is_reserved))
                 && masks::masked_topics(&image).next().is_some()
         }
         _ => false,

@@ -7,6 +7,7 @@
 //! dead letters      ─► with_all_masked ─────────────┘
 //! ```
 //!
+//! `clearance` masks the responses of Fetch and ShareFetch.
 //! `vltava_registry` masks one value. `origins` says which records have the schema ids of a mirror's source. `guards`
 //! has the checks of requests that could uncover fields. `waits` shows where readers get nothing. `details` has
 //! the secret of pseudonyms, and the list of what may be shown. `letters` masks the dead letters that are
@@ -20,6 +21,7 @@
 //!   a running mirror only after its source was asked too.
 
 mod batches;
+pub(super) mod clearance;
 mod details;
 pub(super) mod guards;
 pub(super) mod letters;

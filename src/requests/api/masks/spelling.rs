@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use super::guards::Change;
 use super::strategies;
-use crate::api::config_changes::is_on_broker_listener;
+use crate::api::config_changes::{Change, ResourceChange, is_on_broker_listener};
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::schemas::Loaded;
+use vltava_config::dynamic::Operation;
 use vltava_metadata::configs::{ConfigMap, ResourceType};
 use vltava_metadata::masks::{self, MASKED_TAGS};
 use vltava_metadata::mirrors;
@@ -22,28 +22,21 @@ use vltava_runtime::blocking::spawn_blocking;
 /// The most tags that a refusal names.
 const NAMED_MAX: usize = 20;
 
-/// What a change does with the tags in its value.
-#[derive(Clone, Copy, PartialEq)]
-pub(in crate::api) enum Tags {
-    Set,
-    Appended,
-    Removed,
-}
-
 /// Replaces the result of each of `changes` that has no error yet by the result of this check.
 pub(in crate::api) async fn refuse_misspelt_tags(
     call: &Call,
-    changes: Vec<(Change<'_>, Tags)>,
+    changes: &[ResourceChange<'_>],
     mut results: Vec<Result<(), ApiError>>,
 ) -> Vec<Result<(), ApiError>> {
     let image = call.context.image();
     let mut schemas = None;
-    for ((change, tags), result) in changes.iter().zip(&mut results) {
+    for (change, result) in changes.iter().zip(&mut results) {
+        let Some(tags) = change.get(MASKED_TAGS) else { continue };
         // A mirror takes its source's tags, whose schemas may come later.
         if result.is_err()
             || change.kind != ResourceType::TOPIC
-            || change.tags.is_none()
-            || *tags == Tags::Removed
+            || tags.value.is_none()
+            || !matches!(tags.operation, Operation::Set | Operation::Append)
             || !is_on_broker_listener(call)
             || mirrors::is_mirrored(&image, change.name)
         {
@@ -55,26 +48,26 @@ pub(in crate::api) async fn refuse_misspelt_tags(
         // A registry that is not available must not keep anybody from masking a topic.
         let Some(loaded) = schemas.clone() else { break };
         let settings = image.configs.topic(change.name).cloned().unwrap_or_default();
-        *result = check(call, change, *tags, &settings, loaded).await;
+        *result = check(call, change.name, tags, &settings, loaded).await;
     }
     results
 }
 
-/// Checks the `change` of a topic that has these `settings` now.
+/// Checks the change of the `tags` of a `topic` that has these `settings` now.
 async fn check(
     call: &Call,
-    change: &Change<'_>,
-    tags: Tags,
+    topic: &str,
+    tags: &Change<'_>,
     settings: &ConfigMap,
     loaded: Arc<Loaded>,
 ) -> Result<(), ApiError> {
     let before = Vec::from_iter(masks::tags_in(settings));
-    let mut after = Vec::from_iter(list_items(change.tags.unwrap_or_default()));
-    if tags == Tags::Appended {
+    let mut after = Vec::from_iter(list_items(tags.value.unwrap_or_default()));
+    if tags.operation == Operation::Append {
         after.extend_from_slice(&before);
     }
 
-    let name = change.name.to_owned();
+    let name = topic.to_owned();
     let [key_strategy, value_strategy] = strategies(settings);
     let finding = spawn_blocking(move || {
         let topic =
@@ -87,7 +80,7 @@ async fn check(
 
     // The controller refuses a caller who may not lift a tag, and that reason matters more.
     for tag in before {
-        if !has(&after, tag) && !call.may_see_tag(&permissions::LIFT_TAG, tag, change.name).await {
+        if !has(&after, tag) && !call.may_see_tag(&permissions::LIFT_TAG, tag, topic).await {
             return Ok(());
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::types::{Offset, TopicPartition};
 
 /// A shorter wait is not reported: a schema that is on its way arrives sooner.
@@ -58,6 +59,16 @@ impl Waits {
             })
             .map(|(partition, wait)| (partition.clone(), wait.clone()))
             .collect()
+    }
+
+    /// A problem for each lasting wait.
+    pub(in crate::api) fn problems(&self) -> impl Iterator<Item = Problem> {
+        self.lasting().into_iter().map(|(partition, Wait { offset, why, .. })| {
+            let at = if offset < 0 { String::new() } else { format!(" at offset {offset}") };
+            let text = format!("readers of masked fields wait in {partition}{at} (docs/secure/masked-fields.md): {why}");
+            let problem = Code::SchemaAwaited.problem(text);
+            problem.with_topic(&partition.topic, "readers of masked fields wait for a schema")
+        })
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use crate::api::config_changes::ResourceChange;
 use crate::api::context::Context;
+use vltava_config::dynamic::Operation;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -29,18 +31,21 @@ pub(in crate::api) fn protected(context: &Context) -> Option<(Arc<TopicImage>, A
     Some((topic, ApiError::new(ErrorCode::PolicyViolation, why)))
 }
 
-/// Refuses to give the protected schemas topic another `cleanup.policy` than `compact`. `policy` is
-/// `None` if the change deletes the setting or does not replace it as a whole.
+/// Refuses to give the protected schemas topic another `cleanup.policy` than `compact`.
 pub(in crate::api) fn check_policy(
     context: &Context,
-    (kind, name): (i8, &str),
-    policy: Option<&str>,
+    change: &ResourceChange<'_>,
 ) -> Result<(), ApiError> {
-    let is_harmful =
-        ResourceType(kind) == ResourceType::TOPIC && policy.map(str::trim) != Some("compact");
-    if is_harmful
+    let stays_compacted = match change.get("cleanup.policy") {
+        Some(policy) => {
+            policy.operation == Operation::Set && policy.value.map(str::trim) == Some("compact")
+        }
+        None => !change.replaces_all,
+    };
+    if change.kind == ResourceType::TOPIC
+        && !stays_compacted
         && let Some((topic, error)) = protected(context)
-        && *topic.name == *name
+        && *topic.name == *change.name
     {
         return Err(error);
     }

@@ -4,20 +4,23 @@
 pub(crate) mod lost_topics;
 
 use super::context::{Call, Context};
+use super::handlers::create_topics::refused_topic;
 use super::permissions;
+use super::problems::list_names;
 use vltava_groups::losses::Sender;
 use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_metadata::Image;
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::{decode, encode};
+use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::types::{OFFSETS_TOPIC, TRANSACTION_TOPIC};
-use vltava_protocol::undo::{Holdings, Source, undoes};
+use vltava_protocol::undo::{Holdings, Restoring, Source, undoes};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopicResult, CreateTopicsRequest};
 use vltava_protocol::wire::messages::offset_commit::OffsetCommitRequest;
-use vltava_replicas::partition::undo::holdings;
+use vltava_replicas::partition::undo::{holdings, unreadable};
 use vltava_transactions::request::{TransactionReply, TransactionRequest};
 
 /// If the tagged fields of a request ask what can be undone, adds the answer to those of the
@@ -132,15 +135,10 @@ pub(super) async fn take_out_denied_restores(
 
         match granted {
             Ok(()) => request.topics.push(topic),
-            Err(code) => refused.push(CreatableTopicResult {
-                name: topic.name,
-                error_code: code.code(),
-                error_message: Some(
-                    "Restoring a topic needs Alter on the cluster, and Read on the topic."
-                        .to_owned(),
-                ),
-                ..Default::default()
-            }),
+            Err(code) => {
+                let why = "Restoring a topic needs Alter on the cluster, and Read on the topic.";
+                refused.push(refused_topic(topic.name, ApiError::new(code, why)));
+            }
         }
     }
     refused
@@ -162,8 +160,33 @@ impl Call {
     }
 }
 
+/// Checks a commit for a topic that `vltava undo` restores. That topic may not exist yet, so a
+/// permission on the cluster replaces the checks of the topics. Returns `None` for any other commit.
+pub(super) async fn check_restoration(
+    call: &Call,
+    request: &OffsetCommitRequest,
+) -> Option<Result<(), ErrorCode>> {
+    // Without a readable description, the commit could hit another topic of the same name.
+    if decode::<Restoring>(restoration(request, call.version)?).is_err() {
+        return Some(Err(ErrorCode::InvalidRequest));
+    }
+    Some(call.check_cluster(&permissions::UNDO_OFFSETS).await)
+}
+
 /// The description of a restoration, with which `vltava undo` marks its commit. It counts only in
 /// the versions with topic names.
-pub(super) fn restoration(request: &OffsetCommitRequest, version: i16) -> Option<&[u8]> {
+fn restoration(request: &OffsetCommitRequest, version: i16) -> Option<&[u8]> {
     request.unknown_tags.get(tag::UNDO).filter(|_| version < 10)
+}
+
+/// The problem that notes for undo or entries of the metadata cannot be read, if there are any.
+pub(super) fn unreadable_problem(context: &Context) -> Option<Problem> {
+    let since = context.clock.now().saturating_sub(context.config.load().undo_window_ms());
+    let names = unreadable(&context.partitions, context.logs.as_ref()?, since);
+    let count = names.len();
+    let text = format!(
+        "{count} notes for undo or entries of the metadata cannot be read, and are kept (docs/recover/undo.md): {}",
+        list_names(names)
+    );
+    (count > 0).then(|| Code::Unreadable.problem(text))
 }

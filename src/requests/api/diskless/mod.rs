@@ -1,22 +1,47 @@
-//! Refuses to create diskless topics while any broker could not serve them: a broker of Kafka, of
-//! an older Vltava, or without an object store.
+//! What requests do for diskless topics, whose records are in an object store. `fetch` reads them.
+//! None is created while any broker could not serve it: a broker of Kafka, of an older Vltava, or
+//! without an object store.
 
+pub(super) mod fetch;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 use super::context::Call;
+use super::handlers::create_topics::refused_topic;
 use vltava_client::identity;
 use vltava_config::{DISKLESS_ENABLE, is_true};
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicResult, CreateTopicsRequest,
 };
+use vltava_protocol::wire::records::BatchHeader;
+use vltava_replicas::partition::append::Append;
+use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::together::together;
 
 /// How long a broker may take to say which software it runs.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// Adds a produced batch of `bytes` to the next object that is uploaded.
+pub(super) fn append(
+    call: &Call,
+    replica: &Arc<Replica>,
+    header: BatchHeader,
+    append: Append,
+    bytes: usize,
+) -> Result<(), ErrorCode> {
+    // This broker may have no object store.
+    let diskless = call.context.partitions.diskless().ok_or(ErrorCode::KafkaStorageError)?;
+    replica.append_by_reference(diskless, header, append)?;
+    // These bytes now count towards the diskless buffer instead of the request memory.
+    call.session.diskless_bytes.fetch_add(bytes, Ordering::Relaxed);
+    Ok(())
+}
 
 fn is_diskless(topic: &CreatableTopic) -> bool {
     topic.configs.iter().any(|setting| {
@@ -33,18 +58,10 @@ pub(super) async fn refuse_diskless(
         return Vec::new();
     }
     let Some((code, why)) = find_obstacle(call).await else { return Vec::new() };
-    request
-        .topics
-        .extract_if(.., |topic| is_diskless(topic))
-        .map(|topic| CreatableTopicResult {
-            name: topic.name,
-            error_code: code.code(),
-            error_message: Some(format!(
-                "A diskless topic needs Vltava with an object store on all brokers, and {why}."
-            )),
-            ..Default::default()
-        })
-        .collect()
+    let why =
+        format!("A diskless topic needs Vltava with an object store on all brokers, and {why}.");
+    let refused = request.topics.extract_if(.., |topic| is_diskless(topic));
+    refused.map(|topic| refused_topic(topic.name, ApiError::new(code, &why))).collect()
 }
 
 /// Whether a Vltava broker has forwarded the request, and so has already checked the brokers.

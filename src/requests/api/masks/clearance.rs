@@ -1,4 +1,4 @@
-//! The last step of reading, for Fetch and ShareFetch: masks the fields that the reader may not see (`api::masks`).
+//! The last step of reading, for Fetch and ShareFetch: masks the fields that the reader may not see.
 //!
 //! Both responses are built only from [`Cleared`] records, and only this module can make those. It
 //! runs after decryption, remote reads and the resolution of diskless references, so it covers
@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use super::fetch_read::{Limits, Read};
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
+use crate::api::handlers::fetch_read::{Limits, Read};
 use crate::api::masks::{self, Bounds, Mask, UNPACKED_BYTES_MAX, letters};
 use crate::api::permissions::{self, Permission};
 use vltava_client::consumer::gap;
@@ -31,18 +31,18 @@ impl<T> Deref for Cleared<T> {
 }
 
 impl<T> Cleared<T> {
-    pub(super) fn into_inner(self) -> T {
+    pub(in crate::api) fn into_inner(self) -> T {
         self.0
     }
 }
 
 impl Cleared<Vec<RecordsSlice>> {
-    pub(super) const NONE: Self = Self(Vec::new());
+    pub(in crate::api) const NONE: Self = Self(Vec::new());
 }
 
 impl Cleared<&Read> {
     /// The slices of `batches`, which must be batches of this read.
-    pub(super) fn part(&self, batches: &[PlacedBatch]) -> Cleared<Vec<RecordsSlice>> {
+    pub(in crate::api) fn part(&self, batches: &[PlacedBatch]) -> Cleared<Vec<RecordsSlice>> {
         Cleared(slices_of(self.slices(), batches))
     }
 }
@@ -50,7 +50,7 @@ impl Cleared<&Read> {
 impl Cleared<Vec<Read>> {
     /// For each partition without records and without an error, tells a tool the offset at which
     /// records continue.
-    pub(super) fn explain_gaps(&mut self, wanted: &[Wanted]) {
+    pub(in crate::api) fn explain_gaps(&mut self, wanted: &[Wanted]) {
         for (read, wanted) in self.0.iter_mut().zip(wanted) {
             if read.slices.is_empty() && read.error().is_none() {
                 gap::attach(&mut read.data, read.gap_end.max(wanted.fetch_offset));
@@ -60,8 +60,8 @@ impl Cleared<Vec<Read>> {
 }
 
 /// One reader's masks for one response.
-pub(super) struct ReaderMasks<'a> {
-    pub(super) call: &'a Call,
+pub(in crate::api) struct ReaderMasks<'a> {
+    call: &'a Call,
     /// What the reader needs on a tag to see its fields.
     permission: &'a Permission,
     /// Whether any of the topics may have dead letters from a masked topic.
@@ -75,7 +75,7 @@ pub(super) struct ReaderMasks<'a> {
 
 impl<'a> ReaderMasks<'a> {
     /// Checks the reader's `permission` on the masked tags of `topics`.
-    pub(super) async fn new(
+    pub(in crate::api) async fn new(
         call: &'a Call,
         permission: &'a Permission,
         topics: impl Iterator<Item = TopicId>,
@@ -108,7 +108,7 @@ impl<'a> ReaderMasks<'a> {
     /// # Errors
     /// The records cannot be masked now, or the response has reached its limit for decompression.
     /// `read` then has no records left.
-    pub(super) async fn mask<'r>(
+    pub(in crate::api) async fn mask<'r>(
         &mut self,
         id: TopicIdPartition,
         read: &'r mut Read,
@@ -173,7 +173,7 @@ impl<'a> ReaderMasks<'a> {
 
 /// Masks the records of all partitions of a Fetch. `reads` are in the order of `wanted`. Followers
 /// get the records as they are stored.
-pub(super) async fn mask_all(
+pub(in crate::api) async fn mask_all(
     call: &Call,
     limits: &Limits,
     wanted: &[Wanted],
@@ -203,8 +203,9 @@ pub(super) async fn mask_all(
             // records and without an error, and the client asks for them again.
             Err(masks::WITHHELD) if reader_masks.unpacked_left == 0 => {}
             Err(code) => {
-                *read =
-                    Read { traffic: read.traffic.take(), ..Read::failed(wanted.partition, code) }
+                let traffic = read.traffic.take();
+                *read = Read::failed(wanted.partition, code);
+                read.traffic = traffic;
             }
         }
     }

@@ -12,10 +12,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::fetch_read::{Read, Room};
-use super::fetch_remote::{Source, failed};
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
+use crate::api::handlers::fetch_read::{Read, Room};
+use crate::api::handlers::fetch_remote::{Source, failed};
 use vltava_log::view::RecordsSlice;
 use vltava_objects::archive::Error as StoreError;
 use vltava_protocol::error::ErrorCode;
@@ -23,9 +23,9 @@ use vltava_replicas::diskless::Resolved;
 use vltava_replicas::partition::replica::Replica;
 
 /// The most bytes from shared objects in one response. They stay in memory until the client has read them.
-pub(super) const RESOLVED_BYTES_MAX: usize = 16 << 20;
+pub(in crate::api) const RESOLVED_BYTES_MAX: usize = 16 << 20;
 /// The most that is read of a partition's references for a consumer, in bytes.
-pub(super) const REFERENCES_BYTES_MAX: usize = 256 << 10;
+pub(in crate::api) const REFERENCES_BYTES_MAX: usize = 256 << 10;
 /// The longest wait before the cache is checked again. It may get free space without any download ending.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 ///
 /// If the first object is still being downloaded, the result has no records, and comes with a
 /// channel that signals the end of downloads.
-pub(super) fn resolve(
+pub(in crate::api) fn resolve(
     call: &Call,
     replica: &Arc<Replica>,
     wanted: &Wanted,
