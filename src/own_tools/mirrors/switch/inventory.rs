@@ -38,8 +38,10 @@ const ITEMS: &[Item] = &[
         what: "Settings of topics",
         fate: "Those that [a link copies](mirror-sync.md#topics-and-their-settings) are carried \
                over. Any other that affects clients is a difference unless both clusters have the \
-               same value. A missing part of a mask is an obstacle. So is a key in only one \
-               cluster, unless the other has `encryption.key=none`.",
+               same value. A masked topic is an obstacle if the destination lacks its \
+               `pseudonym.secret`, approves fewer fields in `masked.except`, or has another \
+               subject name strategy. So is a topic that only one cluster encrypts, unless the \
+               other has `encryption.key=none`.",
         stored_as: "Config TOPIC vltava.topic: sync:settings sync:topics",
         changed_by: "AlterConfigs IncrementalAlterConfigs",
     },
@@ -150,8 +152,9 @@ const ITEMS: &[Item] = &[
         changed_by: "",
     },
     Item {
-        what: "The notes of `vltava apply`",
-        fate: "They stay, which is a difference.",
+        what: "The state topic of `vltava apply`",
+        fate: "It stays, which is a difference. Apply the same files at the destination before you \
+               remove anything from them.",
         stored_as: "_vltava_applied",
         changed_by: "",
     },
