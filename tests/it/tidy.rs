@@ -120,7 +120,7 @@ fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 /// The features that Kafka lacks and that reach deepest into its paths.
 const ADDITIONS: [&str; 6] = ["mirror", "undo", "diskless", "mask", "tenant", "capture"];
 /// The files of the core that name one, outside its own folders. This number may only fall.
-const CROSSINGS_MAX: usize = 85;
+const CROSSINGS_MAX: usize = 69;
 
 #[test]
 fn the_additions_meet_the_core_in_no_more_files() {
