@@ -313,6 +313,12 @@ impl LogManager {
         })
     }
 
+    /// Whether a disk that the previous process used has been replaced or taken out of `log.dirs`.
+    pub fn has_lost_disk(&self) -> bool {
+        let Some(ids) = self.present_ids() else { return false };
+        self.dirs.iter().any(|dir| !dir.earlier_ids.is_subset(&ids))
+    }
+
     /// Whether `ids` has one id for each log directory, among them all ids that could be read.
     fn matches_dirs(&self, ids: &BTreeSet<Uuid>) -> bool {
         let mut present = (0..self.dirs.len()).filter_map(|index| self.directory_id(index));

@@ -11,7 +11,7 @@ use vltava_log::manager::LogManager;
 use vltava_log::partition_metadata;
 use vltava_metadata::Image;
 use vltava_metadata::topics::{
-    DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration, is_reserved,
+    DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, PartitionRegistration, is_reserved,
 };
 use vltava_protocol::types::{TopicIdPartition, TopicPartition, Uuid};
 
@@ -99,7 +99,7 @@ impl PartitionManager {
         // Replicas that appear after the first applied metadata image are newly created.
         let is_from_earlier_run = !self.has_started;
         if is_directory_gone
-            || (is_from_earlier_run && self.had_log_in_earlier_run(name, id, registration))
+            || (is_from_earlier_run && self.may_have_had_log(name, id, registration))
         {
             return Home::Missing;
         }
@@ -114,8 +114,8 @@ impl PartitionManager {
         normal_home
     }
 
-    /// Whether an earlier process has left a trace of a log that was not found, whatever directory the metadata names.
-    fn had_log_in_earlier_run(
+    /// Whether an earlier process may have had a log that was not found, although the metadata names no lost directory.
+    fn may_have_had_log(
         &self,
         name: &TopicPartition,
         id: TopicIdPartition,
@@ -129,7 +129,10 @@ impl PartitionManager {
         });
         // Somebody has removed the partition's directory. A single replica may be emptied in that way.
         let was_removed = registration.replicas.len() > 1 && logs.has_vanished(name);
-        has_copy || was_removed
+        // A new replica takes records before the controller knows its directory, which may be the lost one.
+        let was_unreported =
+            registration.directory(self.spec.node_id) == Some(DIRECTORY_UNASSIGNED);
+        has_copy || was_removed || (was_unreported && logs.has_lost_disk())
     }
 
     /// Whether the node found a directory of this partition, with this topic id, when it started.

@@ -197,6 +197,21 @@ fn a_log_that_was_never_made_is_not_waited_for_when_the_disk_is_back() {
     });
 }
 
+/// The node died with records of a new topic, before the controller had learnt which disk they were on.
+#[test]
+fn a_log_that_may_have_been_on_a_replaced_disk_does_not_lead_empty() {
+    System::new().block_on(async {
+        let files = MemoryFiles::new();
+        format(&files, "/one", 1);
+        format(&files, "/two", 2);
+        Fixture::new(files.clone()).logs.begin();
+        assert!(!start_with(&files, false, DIRECTORY_UNASSIGNED).await.0, "no disk has the log");
+        format(&files, "/two", 4);
+        let started = start_with(&files, false, DIRECTORY_UNASSIGNED).await;
+        assert_eq!(started, (true, Some(DIRECTORY_LOST)));
+    });
+}
+
 /// The disk may have failed before the log was created. With the disk's id, the next start knows where to look.
 #[test]
 fn a_new_replica_on_a_disk_that_fails_is_reported_with_that_disk() {
