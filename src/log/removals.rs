@@ -206,23 +206,20 @@ impl Log {
         // Without the file, any tombstone up to the log end may be gone, and no loss is known.
         let [complete_from, compacted_to, missing_from, missing_to] =
             stored.unwrap_or([end, 0, 0, 0]);
-        // A loss that was stored earlier still counts, unless a deletion has passed its end since.
-        let explained = if (explained..=start).contains(&missing_to) {
-            missing_from.min(explained)
-        } else {
-            explained
-        };
-        let is_missing = explained < start && self.topic_partition.topic != METADATA_TOPIC;
-        let missing = if is_missing { explained..start } else { 0..0 };
+        // A stored loss is over once a deletion has passed its end, or the log has its records again.
+        let is_still_lost = explained <= missing_to && missing_to <= start;
+        let deleted_to = if is_still_lost { missing_from.min(explained) } else { explained };
+        let is_missing = deleted_to < start && self.topic_partition.topic != METADATA_TOPIC;
+        let missing = if is_missing { deleted_to..start } else { 0..0 };
 
         let shared = &self.view.removals;
         shared.set([complete_from, compacted_to, missing.start, missing.end]);
         shared.cleaned_to.store(options.cleaned.min(end), SeqCst);
         self.stored_removals = stored;
-        self.load_start_reasons(explained);
+        self.load_start_reasons(deleted_to);
 
         if is_missing {
-            tracing::error!(partition = %self.topic_partition, from = explained, start,
+            tracing::error!(partition = %self.topic_partition, from = deleted_to, start,
                 "the oldest records are missing, and neither retention nor a command has deleted them: see docs/recovery.md");
             return ignore_shortage(self.store_removals());
         }

@@ -66,8 +66,8 @@ fn own_acls(context: &Context) -> TopicAcls {
     TopicAcls::new(effective.map(|acl| Acl::clone(acl)), config.allow_everyone_if_no_acl_found())
 }
 
-/// Returns those of the topics `names` that would be exposed here, each with the reason. `names` has
-/// their names at the source, by those here. The source is asked only if somebody here may read one.
+/// Returns those of the topics `names` that would be exposed here, each with the reason. `names` maps
+/// each name here to that at the source. The source is asked only if somebody here may read one.
 pub(super) async fn find(
     context: &Context,
     link: &Link,
@@ -87,7 +87,7 @@ pub(super) async fn find(
     let copied = link.filter("acls");
     let mut readable = Vec::from_iter(names);
     readable.retain(|(name, _)| {
-        // The sync brings later denials by itself, and takes back the grants that they restrict.
+        // A running mirror that copies a topic's ACLs needs no check: the source's denials arrive here.
         let is_synced = has_authorizer && !is_start && copied.matches(name);
         !is_synced && (doubts_policy || ours.of(name).may_admit(WILDCARD_PRINCIPAL))
     });
@@ -99,8 +99,8 @@ pub(super) async fn find(
     for (name, source_name) in readable {
         let here = ours.of(name);
         let why = match &guard {
-            Guard::None => break,
-            _ if !has_authorizer => format!(
+            Guard::None => continue,
+            Guard::Unknown | Guard::Acls(_) if !has_authorizer => format!(
                 "An authorizer protects '{source_name}' at the source, and this cluster has none, so every client \
                  could read it. Set authorizer.class.name here"
             ),

@@ -13,8 +13,8 @@ use vltava_requests::api::context::Context;
 const DELETING: &str = "Waiting until the replicas have deleted what the source has deleted.";
 const UNSTORED: &str = "Waiting until the disk takes the log's new start. It may be full.";
 
-/// Checks that a partition can take over in `switch`, and notes that in its progress. Its leader
-/// epoch must be far above the source's, and it must have the source's first records.
+/// Checks that a partition can take over in `switch`, and notes that in its progress. An error
+/// halts its fetching. While it only has to wait, it goes on fetching, and its progress says why.
 pub(super) async fn check_for_switch(
     context: &Context,
     connection: &Connection,
@@ -24,18 +24,24 @@ pub(super) async fn check_for_switch(
 ) -> Result<(), Halt> {
     let led = &job.led;
     let checked = Some((switch.serial, job.led.leader_epoch));
-    if switch.stage == Stage::Awaiting && masked::needs_consent(context, led) {
+    // Only a switch that waits for its partitions can be held up by one.
+    if switch.stage != Stage::Awaiting {
+        led.progress.lock().checked_for = checked;
+        return Ok(());
+    }
+
+    if masked::needs_consent(context, led) {
         return Err(Halt::Problem(masked::NEEDS_CONSENT.to_owned()));
     }
-    if switch.stage == Stage::Awaiting
-        && let Some(reason) = unfinished_deletion(context, led, start).await
-    {
+    if let Some(reason) = unfinished_deletion(context, led, start).await {
         let mut progress = led.progress.lock();
         progress.checked_for = None;
         progress.problem = Some(reason.to_owned());
         return Ok(());
     }
-    if switch.stage == Stage::Awaiting && led.progress.lock().checked_for != checked {
+    if led.progress.lock().checked_for != checked {
+        // Clients ignore a leader with a lower epoch than the source's. Half the usual distance is
+        // enough, so that each election at the source does not call for a new jump.
         if led.leader_epoch - job.source_epoch < EPOCH_JUMP / 2 {
             return Err(led.request_new_epoch(job.source_epoch + EPOCH_JUMP));
         }

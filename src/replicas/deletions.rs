@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use smallvec::SmallVec;
 
 use vltava_config::Config;
 use vltava_protocol::clock::Clock;
@@ -30,8 +31,8 @@ pub struct Deletions {
     config: Option<Arc<ArcSwap<Config>>>,
     /// Whether the broker has caught up with the metadata. Before that, it may not know of a pause.
     has_begun: AtomicBool,
-    /// How far each other node's clock is ahead of the monotonic time, in ascending order. `None`
-    /// until another node has answered.
+    /// How far each other node's clock is ahead of the monotonic time. `None` until another node
+    /// has answered.
     others: ArcSwapOption<Vec<Millis>>,
 }
 
@@ -56,10 +57,7 @@ impl Deletions {
 
     /// Sets how far each other node's clock is ahead of the monotonic time. `None` means that there
     /// are other nodes, but their clocks are unknown.
-    pub fn compare_with(&self, mut others: Option<Vec<Millis>>) {
-        if let Some(distances) = &mut others {
-            distances.sort_unstable();
-        }
+    pub fn compare_with(&self, others: Option<Vec<Millis>>) {
         self.others.store(others.map(Arc::new));
     }
 
@@ -79,12 +77,12 @@ impl Deletions {
         }
         let others = others.as_deref()?;
 
-        // The agreed time is the lower median of all clocks. That is this node's time, clamped
-        // between the two other clocks in the middle.
-        let (earlier, later) = others.split_at(others.len() / 2);
-        let at_least = earlier.last().map_or(own, |ahead| own.max(monotonic + ahead));
-        let agreed = later.first().map_or(at_least, |ahead| at_least.min(monotonic + ahead));
-        Some((own, agreed))
+        // The agreed time is the median of all clocks, or the earlier of the two in the middle.
+        let mut times: SmallVec<[Millis; 8]> =
+            others.iter().map(|ahead| monotonic + ahead).collect();
+        times.push(own);
+        times.sort_unstable();
+        Some((own, times[(times.len() - 1) / 2]))
     }
 
     /// The time at which ages are measured, whether or not deletions are paused. While the other clocks are unknown it

@@ -111,11 +111,10 @@ impl Log {
         // If head and tail meet, the whole log is kept, and the second range is empty.
         let ranges =
             if head >= tail { [start..end, 0..0] } else { [start..head, tail.max(start)..end] };
-        // Only a file that leaves the log whole may be linked: a truncation cuts the segment in
-        // which it begins in place, and would cut the link too. In two cases the caller begins a
-        // new log instead, so that all files leave whole: a mirror (a copy of another cluster's
-        // topic) loses all its records, or the head is unlimited.
-        let all_leave_whole = (kind == Kind::Mirror && tail <= start) || head == Offset::MAX;
+        // A file may be linked only if the log will delete it: shortening it would shorten the link
+        // too. The log deletes all its files when it begins anew. It does so if a mirror loses all
+        // its records, and if the caller gives up the whole log with a `head` of `Offset::MAX`.
+        let begins_anew = (kind == Kind::Mirror && tail <= start) || head == Offset::MAX;
 
         let segments = self.view.segments();
         let mut pieces = Vec::new();
@@ -125,7 +124,7 @@ impl Log {
             // A segment that begins exactly at the tail is emptied in place, hence the strict test.
             let is_within_tail = base > tail.max(start);
             let is_within_head = next_base.is_some_and(|next_base| next_base <= head);
-            let leaves_whole = all_leave_whole || is_within_tail || is_within_head;
+            let will_be_deleted = begins_anew || is_within_tail || is_within_head;
             let next = next_base.unwrap_or(end);
 
             let overlapping =
@@ -136,7 +135,7 @@ impl Log {
                     Err(Error::Corrupt(_)) => Piece::find(segment, next, &(base..next))?,
                     piece => piece?,
                 };
-                let may_link = leaves_whole && piece.bytes == (0..segment.size());
+                let may_link = will_be_deleted && piece.bytes == (0..segment.size());
                 if !piece.bytes.is_empty() {
                     pieces.push(Piece { may_link, ..piece });
                 }

@@ -279,8 +279,8 @@ impl Producers {
         predates_restore: bool,
     ) -> Result<(), ApiError> {
         let header = candidate.header;
-        // If the topic was restored, batches of this transaction may have gone to the other topic
-        // of this name, so the producer's next batch may leave a gap in the sequence numbers. Note
+        // Only a restored topic reads this flag. There, batches of this transaction may have gone to
+        // the other topic of this name, so the producer's next batch may skip sequence numbers. Note
         // that now, because a marker of a later epoch clears the batches that show it. The cases:
         // - The producer is unknown here.
         // - Its last batch here is from before the restore.
@@ -338,18 +338,22 @@ impl Producers {
         Ok(())
     }
 
-    /// The earlier batch that `header` repeats. In a former mirror, two producers from before the link may have one id,
-    /// so the sequence numbers alone prove nothing.
+    /// The earlier batch that `header` repeats.
     fn duplicate(&self, entry: &ProducerEntry, header: &BatchHeader) -> Option<AppendedBatch> {
+        // Only a topic that has been a mirror has forgotten any producers.
         if self.forgotten_in.is_none() {
             return entry.duplicate(header);
         }
 
-        let has_moved = entry.epoch == NO_PRODUCER_EPOCH && header.base_sequence > 0;
+        // The end of the mirror has put the source's producers into `forgotten`. An unknown producer
+        // that does not begin at sequence 0 has come from there, and may retry a mirrored batch.
+        let is_from_source = entry.epoch == NO_PRODUCER_EPOCH && header.base_sequence > 0;
         let entry = match self.forgotten.get(&header.producer_id) {
-            Some(forgotten) if has_moved => forgotten,
+            Some(forgotten) if is_from_source => forgotten,
             _ => entry,
         };
+        // Each cluster may have had a producer with this id, so the timestamps must agree too, unless
+        // the broker has replaced them.
         let is_stamped = header.timestamp_type() == TimestampType::LogAppendTime;
         entry.duplicate(header).filter(|earlier| is_stamped || earlier.may_have_records_of(header))
     }

@@ -45,21 +45,25 @@ impl Default for Lacking {
 }
 
 impl Replica {
-    /// Whether the replica should leave the leadership to one with more records. As a follower it
-    /// does so unless it has more than its leader, because any other replica may be whole.
+    /// Whether the replica should leave the leadership to one with more records. If only its oldest records
+    /// are missing, a leader does so when a follower in sync has some of them. A follower assumes that others do.
     pub(super) fn lacks_records(&self) -> bool {
         if self.hole().is_some() {
             return true;
         }
+        let follower_has_more = |end| self.machine.lock().copies_before(end) == Copies::InSync;
+        // A tiered log may have records that are neither local nor remote.
         if let Some(end) = self.uncopied_before() {
-            return !self.leads() || self.machine.lock().copies_before(end) == Copies::InSync;
+            return !self.leads() || follower_has_more(end);
         }
         let Some(missing) = self.shared_view().missing_start() else { return false };
-        if self.leads() {
-            self.machine.lock().copies_before(missing.end) == Copies::InSync
-        } else {
-            self.lacking.better_than_leader_in.load(SeqCst) < self.led_since().max(0)
-        }
+        if self.leads() { follower_has_more(missing.end) } else { !self.has_more_than_leader() }
+    }
+
+    /// Whether this follower has seen, since the present leader took over, that the leader lacks even more.
+    fn has_more_than_leader(&self) -> bool {
+        let seen_in_epoch = self.lacking.better_than_leader_in.load(SeqCst);
+        seen_in_epoch != NONE && seen_in_epoch >= self.led_since()
     }
 
     /// Has the watch of obstacles look at this replica, if it lacks its oldest records.

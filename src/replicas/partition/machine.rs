@@ -245,13 +245,15 @@ impl Machine {
                 existing.unwrap_or_else(|| Follower::new(id, caught_up))
             })
             .collect();
+        // Replicas that a reassignment is still adding do not raise the number that must be in sync.
         // The condition is a deliberate bug, which the random histories must find.
         if !faults::is_planted("new-replicas-raise-minimum") {
             self.uncounted = partition.replicas.len() - partition.in_sync_required_max();
         }
 
         if self.followers.is_empty() {
-            // Without followers the log moves its high watermark by itself.
+            // Without followers the log moves its high watermark by itself, so its state at the start
+            // of the epoch is not needed.
             self.begun = None;
         }
         if partition.partition_epoch > self.partition_epoch || !is_same_leadership {
@@ -269,7 +271,8 @@ impl Machine {
         self.isr.clone_from(&partition.isr);
         // The metadata now shows the removals that so far only a controller response had reported.
         self.leaving.clear();
-        // If the metadata has this leader's report on inherited records, they may be committed.
+        // A leader reports two things to the controller, which the metadata confirms: the uncommitted
+        // records that it took over (see `inherited`), and a deletion that a follower has missed.
         self.note_reported(partition.inherited);
         self.note_start_reported(partition.ordered_start);
         // Do not wait for replicas outside the in-sync set until they have caught up anew.

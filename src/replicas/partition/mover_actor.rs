@@ -457,6 +457,8 @@ impl MoveTask {
         let moving = self.moving.clone();
         let now = self.spec.clock.now();
         let (reply, answer) = oneshot::channel();
+        // A group coordinator keeps the offsets that `vltava undo` can restore in files beside its
+        // log. The copy lacks them, and must say so.
         let may_have_notes = undo::may_have_notes(&self.spec.config.load(), &moving.replica);
         let work = move |source| {
             if may_have_notes {

@@ -259,11 +259,11 @@ impl FetcherManager {
             metrics: self.spec.metrics.clone(),
         };
 
-        // On its partitions' thread, a fetcher wakes no other for an append. If the disk hangs, so
-        // does the fetcher, but all its partitions are on that disk. With several serving threads,
-        // the fetchers' share of the work is better spread over those.
         let host = match &self.spec.sole_writer {
+            // A small broker runs the fetcher on the one thread that writes its logs, so an append
+            // wakes no second thread. If that disk hangs, the fetcher has nothing else to do anyway.
             Some(writer) if self.spec.threads.count() == 1 => writer.clone(),
+            // A larger one spreads its fetchers over the threads that serve clients.
             _ => Host { thread: Some(fetcher.seat.thread()), device: None },
         };
         let host = move || host.clone();

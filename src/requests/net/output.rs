@@ -110,8 +110,8 @@ impl Output {
 
     /// Appends an answer.
     pub(crate) fn push(&mut self, answer: Outgoing, is_for_follower: bool) {
-        // A follower verifies the checksums itself, but these do not cover a batch's offset. And
-        // only a leader that notices its damage hands over to a replica with intact records.
+        // Records for a follower are always checked. The follower's own check misses a damaged
+        // offset, and a leader must notice its damage to hand over to an intact replica.
         let needs_check = is_for_follower || self.mode != SendMode::Unchecked;
 
         self.push_bytes(answer.head);

@@ -142,7 +142,7 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     let replica = call.context.replica(&id)?;
     // The request has no leader epoch to compare, hence `NONE`.
     replica.check_leader(NONE)?;
-    // A mirrored topic is a read-only copy of a topic in another cluster.
+    // A mirror or a topic that only compacts accepts nothing but the start that it has already.
     let refuses_deletions =
         replica.settings().is_mirrored || replica.settings().log.only_compacts();
     if refuses_deletions && !confirms_start(call, id, offset).await {
@@ -157,6 +157,8 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     let deletes_all = offset == -1;
     let offset = if deletes_all { high_watermark } else { offset };
     let end = view.log_end_offset();
+    // A follower with a full disk takes no records, which keeps the newest ones uncommitted. This
+    // deletion gives it room, and `finish` then deletes those too.
     let is_stalled = deletes_all && offset < end && has_yielding_follower(call, id);
     if offset < 0 || offset > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
@@ -197,7 +199,7 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     Ok(Deleted { replica, offset, stalled_end: is_stalled.then_some(end) })
 }
 
-/// Whether a replica of the partition on a live node yields (`partition::fitness`).
+/// Whether a replica of the partition on a live node cannot serve, as on a full disk (`partition::fitness`).
 fn has_yielding_follower(call: &Call, id: TopicIdPartition) -> bool {
     let image = call.context.image();
     let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) else {
