@@ -38,7 +38,6 @@ const CONNECT_HEAD_START: Duration = Duration::from_secs(1);
 /// The kinds of coordinators, with their numbers in FindCoordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CoordinatorKind {
-    /// A group coordinator.
     Group = 0,
     /// The transaction coordinator of a transactional id.
     Transaction = 1,
@@ -703,7 +702,6 @@ impl Cluster {
         }
     }
 
-    /// A connection to the coordinator of a group.
     pub async fn group_coordinator(&mut self, group: &str) -> Result<Arc<Connection>, ClientError> {
         let node = self.coordinator(CoordinatorKind::Group, group).await?;
         self.connect(&node.address()).await

@@ -7,7 +7,6 @@ use vltava_protocol::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
 };
 
-/// One partition of a fetch.
 pub type Wanted<'a> = (Target<'a>, FetchPartition);
 
 impl<'a> Target<'a> {

@@ -16,7 +16,6 @@ use vltava_protocol::types::{Millis, Offset, PartitionId};
 use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::records::{Record, RecordsError, split};
 
-/// The result for each partition.
 pub type Results<T> = Vec<(PartitionId, Result<T, ClientError>)>;
 
 /// The result of reading a partition.

@@ -33,7 +33,6 @@ pub const CREATE: i16 = 7;
 /// The version for [`join`].
 pub const JOIN: i16 = 3;
 
-/// Creates a topic.
 pub fn create(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopicsRequest {
     let configs = configs.iter().map(|(name, value)| (*name, (*value).to_owned()));
     topics::create_request(vec![topics::new(topic, partitions, 1, configs)], 20_000)
@@ -82,7 +81,6 @@ pub fn fetched(response: &FetchResponse) -> (i16, Vec<(i64, String)>) {
     (partition.error_code, records)
 }
 
-/// Commits a group's offset in a topic.
 pub fn commit(group: &str, topic: &str, offset: i64) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition {
         partition_index: 0,

@@ -87,7 +87,6 @@ pub fn metadata(brokers: &[(NodeId, i32)], topic: &str, leaders: &[NodeId]) -> M
     MetadataResponse { brokers: brokers.collect(), topics, ..Default::default() }
 }
 
-/// The port of an address.
 pub fn port(address: &str) -> i32 {
     address.rsplit(':').next().and_then(|text| text.parse().ok()).expect("a port")
 }

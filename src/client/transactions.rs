@@ -117,7 +117,6 @@ impl Batches {
         queue.back_mut().expect("the queue has a batch by now")
     }
 
-    /// Takes the first batch of each partition.
     fn take_first(&mut self) -> Vec<(TopicPartition, BatchBuilder)> {
         let mut first = Vec::new();
         for (topic, partitions) in &mut self.by_topic {

@@ -92,7 +92,6 @@ impl fmt::Display for Listener {
 /// A voter of a static quorum, from the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// The voter's node id.
     pub id: NodeId,
     pub host: String,
     pub port: u16,

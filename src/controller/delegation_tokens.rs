@@ -131,7 +131,6 @@ impl Machine {
         }
     }
 
-    /// The token with this secret.
     fn token(&self, secret: &[u8]) -> Result<Arc<DelegationToken>, ErrorCode> {
         self.check_tokens_enabled()?;
         let id = self.token_ids.0.get(secret).ok_or(ErrorCode::DelegationTokenNotFound)?;

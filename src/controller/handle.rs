@@ -52,7 +52,6 @@ pub struct ControllerHandle {
 }
 
 impl ControllerHandle {
-    /// A handle for the controller's actor.
     pub fn new(actor: supervision::Handle<Controller>, clock: Clock) -> Self {
         Self { actor, clock }
     }

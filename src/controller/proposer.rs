@@ -28,7 +28,6 @@ pub trait Proposer: Send + Sync {
     /// The level of `kraft.version`.
     fn kraft_version(&self) -> i16;
 
-    /// The node ids of the voters.
     fn voter_ids(&self) -> Vec<NodeId>;
 
     /// Checks that `kraft.version` can be raised to `level`.

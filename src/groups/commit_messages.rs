@@ -31,7 +31,6 @@ pub struct SentOffset<'a> {
 
 /// A request that commits offsets.
 pub trait CommitRequest {
-    /// The response type of the request.
     type Response: CommitResponse;
 
     /// The offsets of all partitions.

@@ -29,7 +29,6 @@ pub struct Filters {
 }
 
 impl Filters {
-    /// The filters of a request.
     pub fn new(request: &ListGroupsRequest) -> Self {
         let states = request.states_filter.iter().map(|state| state.trim().to_lowercase());
         let types = request.types_filter.iter().map(|kind| kind.to_lowercase());

@@ -75,7 +75,6 @@ type Open = BTreeMap<Arc<str>, BTreeMap<PartitionId, BTreeSet<ProducerId>>>;
 pub(crate) struct Offsets {
     /// The committed offsets. Groups and topics without offsets have no entry.
     committed: HashMap<Arc<str>, Topics>,
-    /// The pending offsets by producer.
     pending: HashMap<ProducerId, HashMap<Arc<str>, Topics>>,
     /// The producers with pending offsets for a partition.
     open: HashMap<Arc<str>, Open>,
@@ -84,7 +83,6 @@ pub(crate) struct Offsets {
 }
 
 impl Offsets {
-    /// The committed offsets of a group, if it has any.
     pub(crate) fn committed_by(&self, group: &str) -> Option<&Topics> {
         self.committed.get(group)
     }
@@ -134,7 +132,6 @@ impl Offsets {
             .is_some_and(|open| open.contains_key(&partition))
     }
 
-    /// Whether the group has any pending offsets.
     pub(crate) fn has_pending(&self, group: &str) -> bool {
         self.open.contains_key(group)
     }

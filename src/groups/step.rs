@@ -103,7 +103,6 @@ impl Step {
         self.set_timer(Timer::Session { group: group.clone(), member: member.clone() }, after_ms);
     }
 
-    /// Cancels a member's session timer.
     pub(super) fn cancel_session_timer(&mut self, group: &Arc<str>, member: &Arc<str>) {
         self.cancel(Timer::Session { group: group.clone(), member: member.clone() });
     }

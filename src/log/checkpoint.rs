@@ -31,7 +31,6 @@ pub const LOG_START_OFFSETS: &str = "log-start-offset-checkpoint";
 /// For each log, the offset below which all records are compacted.
 pub const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
 
-/// An offset for each partition.
 pub type Offsets = BTreeMap<TopicPartition, Offset>;
 
 /// The text of a checkpoint of version 0 with these lines.

@@ -25,7 +25,6 @@ use vltava_protocol::types::{LeaderEpoch, Offset};
 /// The start of a leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// The leader epoch.
     pub epoch: LeaderEpoch,
     /// The first offset of the epoch.
     pub start_offset: Offset,

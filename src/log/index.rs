@@ -30,7 +30,6 @@ const PENDING_MAX: usize = 512;
 /// How long a reader that must not wait for the disk waits for the lock: the writer holds it while it stores entries.
 const LOCK_WAIT_MAX: Duration = Duration::from_micros(100);
 
-/// One entry of an index.
 pub(crate) trait IndexEntry: Copy + std::fmt::Debug {
     /// The size of one entry in the index file, in bytes.
     const SIZE: usize;

@@ -74,7 +74,6 @@ struct Indexing {
     since_entry: u64,
     /// The newest timestamp so far.
     newest: Option<TimeEntry>,
-    /// The last entry of the time index.
     last_time: Option<TimeEntry>,
     /// The encoded offset index.
     offsets: Vec<u8>,

@@ -90,7 +90,6 @@ pub struct Reference {
     pub crc: u32,
 }
 
-/// Whether the batch with this header is a reference.
 pub const fn is_reference(header: &BatchHeader) -> bool {
     header.attributes & CODEC_BITS == CODEC
 }

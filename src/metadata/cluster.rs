@@ -63,7 +63,6 @@ impl FromIterator<(String, VersionRange)> for SupportedFeatures {
 /// One registered broker.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BrokerRegistration {
-    /// The broker's node id.
     pub id: NodeId,
     /// The broker epoch: the offset of its registration record, which differs for each incarnation.
     pub epoch: i64,
@@ -116,7 +115,6 @@ impl BrokerRegistration {
 /// One registered controller.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ControllerRegistration {
-    /// The controller's node id.
     pub id: NodeId,
     /// A random id of this run of the process.
     pub incarnation_id: Uuid,

@@ -112,7 +112,6 @@ pub fn links(image: &Image) -> Vec<Link> {
     links.into_iter().map(|(name, settings)| Link { name: name.to_owned(), settings }).collect()
 }
 
-/// The link with this name.
 pub fn link(image: &Image, name: &str) -> Option<Link> {
     let settings: BTreeMap<_, _> = under(image, link_key(name, ""))
         .map(|(key, value)| (key.to_owned(), value.to_owned()))

@@ -57,7 +57,6 @@ pub enum OwnEntry<'a> {
     Switch(&'a str),
     /// The switch by which this cluster's clients have moved away.
     Moved,
-    /// The fence of a topic.
     Fence(TopicId),
     /// An entry of a later release. It is kept as it is.
     Unknown,

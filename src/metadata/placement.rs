@@ -17,7 +17,6 @@ use vltava_protocol::types::NodeId;
 /// A broker that may get replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsableBroker {
-    /// The broker's node id.
     pub id: NodeId,
     /// `broker.rack`.
     pub rack: Option<String>,

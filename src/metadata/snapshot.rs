@@ -141,7 +141,6 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// The bytes of the snapshot.
     pub fn finish(mut self) -> Bytes {
         // A deliberate bug, which the simulator must find: the last batch is dropped.
         if !faults::is_planted("snapshot-without-tail") {

@@ -299,7 +299,6 @@ pub const TOPIC_USAGE: Ability = Ability {
     remedy: "nothing",
 };
 
-/// All abilities.
 pub const ALL: [&Ability; 20] = [
     &ENCRYPTION,
     &MIRRORS,

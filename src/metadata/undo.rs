@@ -51,7 +51,6 @@ pub fn acts<'a>(
         .filter_map(|(key, value)| Some((key, decode(value).ok()?)))
 }
 
-/// The act with this key.
 pub fn act(image: &Image, key: &str) -> Option<DestructiveChange> {
     decode(image.configs.copies().get(key)?).ok()
 }

@@ -79,7 +79,6 @@ impl Sample {
         Self { labels: Vec::new(), value }
     }
 
-    /// A value with one label.
     pub fn labelled(label: &'static str, text: impl ToString, value: f64) -> Self {
         Self { labels: vec![(label, text.to_string())], value }
     }

@@ -76,7 +76,6 @@ pub struct ReplicationMetrics {
 }
 
 impl ReplicationMetrics {
-    /// The counts of a fetcher.
     pub fn fetcher(&self, leader: NodeId, number: usize) -> Arc<FetcherCounts> {
         self.fetchers.write().entry((leader, number)).or_default().clone()
     }

@@ -65,7 +65,6 @@ impl Cut {
     }
 }
 
-/// Whether a partition has only one replica.
 pub(super) fn is_only_replica(image: &Image, id: TopicIdPartition) -> bool {
     image
         .topics

@@ -97,7 +97,6 @@ use vltava_requests::api::context::{Answering, Call, Context, MirrorService};
 struct Progress {
     /// The source's high watermark, from the last fetch.
     source_end: Option<Offset>,
-    /// The leader epoch at the source.
     source_epoch: Option<LeaderEpoch>,
     /// When the source last answered a fetch.
     contact_at: Option<Millis>,

@@ -87,7 +87,6 @@ impl Topic {
         self.mirror.name_at_source(&self.image.name)
     }
 
-    /// The partitions at the source.
     fn source_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.image
             .partitions

@@ -38,7 +38,6 @@ pub(super) struct Bound {
     pub(super) address: SocketAddr,
 }
 
-/// The bound port of a listener.
 pub(super) fn bound_port(bound: &Mutex<Vec<Bound>>, listener: &str) -> Option<u16> {
     bound
         .lock()

@@ -124,7 +124,6 @@ impl Inherited {
 /// The records that a replica has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holding {
-    /// A log with this end.
     Log(LogEnd),
     /// A log with this end, which the replica cannot serve now.
     Unserved(LogEnd),

@@ -39,7 +39,6 @@ pub const TRANSACTION_TOPIC: &str = "__transaction_state";
 pub const TRANSACTION_TIMEOUT_MAX_MS: Millis = 900_000;
 /// The topic of the share coordinators.
 pub const SHARE_TOPIC: &str = "__share_group_state";
-/// The topic of the remote log metadata.
 pub const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
 
 /// The longest name of a topic. A directory's name has at most 255 characters, and must hold the topic's name, `-`, the

@@ -249,7 +249,6 @@ pub struct LostOffsets {
     pub how: How,
     /// The principal that has asked for it; empty if none has.
     pub who: String,
-    /// The offsets.
     pub positions: Vec<Position>,
     /// The id of the act that the change takes back.
     #[serde(default, skip_serializing_if = "Option::is_none")]

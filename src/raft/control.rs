@@ -145,11 +145,9 @@ pub(crate) fn voters_batch(
 /// The first batch of an epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderChange<'a> {
-    /// The new leader's epoch.
     pub epoch: LeaderEpoch,
     /// The batch's first offset.
     pub first: Offset,
-    /// The new leader's id.
     pub leader_id: NodeId,
     /// All voters of the quorum when the epoch begins.
     pub voters: &'a VoterSet,

@@ -27,7 +27,6 @@ pub(super) trait Source {
     fn high_watermark(&self) -> Option<Offset>;
     /// The end of the log, committed or not.
     fn end(&self) -> Offset;
-    /// The leader, and the id of this node.
     fn leader(&self) -> (LeaderAndEpoch, NodeId);
     /// The id of the voter change that the active controller must write, if any, and whether that
     /// controller must resign because it was removed from the voters.

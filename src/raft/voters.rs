@@ -123,7 +123,6 @@ impl VoterSet {
         self.0.values()
     }
 
-    /// The voter of that id.
     pub fn get(&self, id: NodeId) -> Option<&Voter> {
         self.0.get(&id)
     }

@@ -29,7 +29,6 @@ const LEVELS: [&str; 7] = [
 pub(super) struct Settings(Object);
 
 impl Settings {
-    /// The settings in the value of a record.
     pub(super) fn from_record(mut value: Object) -> Self {
         value.retain(|name, value| name != "subject" && !value.is_null());
         Self(value)

@@ -23,7 +23,6 @@ pub enum SchemaId {
 /// A key or a value with the id of its schema.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
-    /// The id of the schema.
     pub id: SchemaId,
     /// The bytes after the id.
     rest: &'a [u8],

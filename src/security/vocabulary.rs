@@ -149,7 +149,6 @@ pub fn bits(operations: impl IntoIterator<Item = Operation>) -> i32 {
     operations.into_iter().fold(0, |bits, operation| bits | 1 << operation.code())
 }
 
-/// An ACL in words.
 pub fn in_words(acl: &Acl) -> String {
     let permission =
         PermissionType::from_code(acl.permission_type).map_or("?", PermissionType::name);

@@ -86,7 +86,6 @@ pub fn words(args: &mut ArgumentConsumer<'_>) -> Vec<String> {
     args.rest_pos().iter().map(|argument| argument.value.clone()).collect()
 }
 
-/// The argument of this name.
 pub fn named(args: &mut ArgumentConsumer<'_>, name: &str) -> Option<String> {
     args.lookup(name).map(|argument| argument.value.clone())
 }

@@ -98,7 +98,6 @@ pub(super) fn make_pending_again(ending: &mut [Markers], leader: NodeId) {
     }
 }
 
-/// The outcome of one marker.
 enum MarkerOutcome {
     Written,
     Again,

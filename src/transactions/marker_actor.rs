@@ -81,7 +81,6 @@ pub struct MarkerSpec {
     pub image: Arc<ArcSwap<Image>>,
     /// Sends markers to the partitions' leaders.
     pub sink: MarkerSink,
-    /// The source of producer ids.
     pub producer_ids: ProducerIdSource,
     pub metrics: Arc<Metrics>,
 }

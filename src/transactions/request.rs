@@ -58,8 +58,9 @@ pub enum TransactionRequest {
         /// A new producer id, in case the epochs are exhausted.
         fresh_id: i64,
     },
-    /// Describe one id.
-    Describe { transactional_id: String },
+    Describe {
+        transactional_id: String,
+    },
     /// List the ids of this shard that pass the filters.
     List(Arc<Filters>),
     /// The marker sender asks for transactions that need markers. The reply is held back until there are some.

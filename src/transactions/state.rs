@@ -140,7 +140,6 @@ impl Transaction {
         Self { previous_producer_id: self.producer_id, status, updated_ms: now, ..self.clone() }
     }
 
-    /// Whether the transaction contains the partition.
     pub(super) fn contains(&self, topic: &str, partition: PartitionId) -> bool {
         self.partitions.get(topic).is_some_and(|held| held.contains(&partition))
     }

@@ -61,7 +61,6 @@ impl Topics {
         }
     }
 
-    /// The topic of a table.
     pub(crate) fn name(&self, schema: &str, table: &str) -> String {
         let original = self.original_name(schema, table);
         self.routers.iter().fold(original, |topic, router| router.route(topic))

@@ -30,7 +30,6 @@ pub async fn describe(cluster: &mut Cluster) -> Result<PartitionDataResponse, Cl
     described(cluster.ask(&request()).await?)
 }
 
-/// The quorum in a response.
 pub fn described(response: DescribeQuorumResponse) -> Result<PartitionDataResponse, ClientError> {
     let topics = response.checked()?.topics;
     super::only(topics.into_iter().flat_map(|topic| topic.partitions), "quorum")

@@ -117,7 +117,6 @@ pub fn assignments(
         .collect()
 }
 
-/// The request that creates topics.
 pub fn create_request(topics: Vec<CreatableTopic>, timeout_ms: i32) -> CreateTopicsRequest {
     CreateTopicsRequest { topics, timeout_ms, ..Default::default() }
 }

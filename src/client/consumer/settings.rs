@@ -25,7 +25,6 @@ pub enum Subject {
 /// The position at which a consumer starts reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// At an offset.
     At(Offset),
     /// At the first record of this time or later.
     Time(Millis),

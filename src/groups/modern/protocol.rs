@@ -95,7 +95,6 @@ pub(crate) trait Protocol: Clone + Debug + Default + PartialEq + 'static {
 
     // Hooks for writing and replaying records.
 
-    /// The record of a change.
     fn record(group_id: &str, change: &Change<Self>) -> StoredRecord;
 
     /// Writes the tombstones of the protocol's own records, those that are not a [`Change`].

@@ -30,7 +30,6 @@ pub(crate) fn assign(
     }
 }
 
-/// A partition of a topic.
 type Part = (TopicId, PartitionId);
 
 /// Spreads the partitions of all topics at once, over members that have the same subscription.

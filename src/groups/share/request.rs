@@ -38,8 +38,9 @@ pub struct ShareHeartbeat {
 pub enum ShareRequest {
     /// Join a group, stay a member, or leave.
     Heartbeat(Box<ShareHeartbeat>),
-    /// Describe a group.
-    Describe { group_id: String },
+    Describe {
+        group_id: String,
+    },
     /// The share coordinator has answered a request to initialize the state of partitions.
     Initialized {
         group_id: String,
@@ -47,7 +48,9 @@ pub enum ShareRequest {
         outcome: Outcome,
     },
     /// Find the group's partitions that have state at the share coordinator.
-    Partitions { group_id: String },
+    Partitions {
+        group_id: String,
+    },
     /// Set the group's start offsets. The caller has checked that the topics exist.
     AlterOffsets(AlterShareGroupOffsetsRequest),
     /// Delete the group's start offsets.
@@ -61,7 +64,9 @@ pub enum ShareRequest {
         kept: Vec<TopicId>,
     },
     /// Find the share coordinator state that must be deleted before the group can be deleted.
-    PrepareDeletion { group_id: String },
+    PrepareDeletion {
+        group_id: String,
+    },
 }
 
 /// The reply to the [`ShareRequest`] of the same name.

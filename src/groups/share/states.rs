@@ -15,7 +15,6 @@ use vltava_metadata::Image;
 use vltava_metadata::topics::TopicImage;
 use vltava_protocol::types::{OFFSETS_TOPIC, PartitionId, TopicId};
 
-/// Partitions by topic.
 pub(crate) type Partitions = BTreeMap<TopicId, BTreeSet<PartitionId>>;
 
 /// The partitions of one topic.

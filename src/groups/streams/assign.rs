@@ -27,7 +27,6 @@ pub(crate) struct Spec<'a> {
 pub(crate) struct SpecMember<'a> {
     /// The id of the member's process. One process may run several members.
     pub(crate) process_id: &'a str,
-    /// The member's current tasks.
     pub(crate) current: &'a AssignedTasks,
     /// The offset up to which the member reports having restored each task's state.
     pub(crate) offsets: &'a BTreeMap<TaskId, i64>,

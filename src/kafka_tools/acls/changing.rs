@@ -19,7 +19,6 @@ const ENTRIES_MAX: usize = 2_000;
 /// Up to so many resources are described one by one. That spares a broker the scan of all ACLs.
 const DESCRIBED_MAX: usize = 8;
 
-/// A resource with its entries.
 type Part = (Resource, BTreeSet<Entry>);
 
 /// Divides `parts` into those of single requests.

@@ -92,7 +92,6 @@ impl Resource {
     }
 }
 
-/// The entries to add.
 pub(super) fn to_add(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
     let pattern_type = pattern_type(given)?;
     if matches!(pattern_type, PatternType::Any | PatternType::Match) {
@@ -300,7 +299,6 @@ fn entries(given: &Given, operations: &[Option<Operation>]) -> Result<BTreeSet<E
     Ok(entries)
 }
 
-/// The principals given by an option.
 pub(super) fn principals(given: &Given, option: &str) -> Result<BTreeSet<String>, Exception> {
     given
         .values(option)

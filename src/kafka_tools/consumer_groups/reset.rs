@@ -21,7 +21,6 @@ use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_tools::options::{Exception, Given};
 use vltava_tools::{complain, convention, say, time};
 
-/// An offset for each partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
 
 /// Plans new offsets for the selected groups and prints them. With `--execute` they are committed.

@@ -116,7 +116,6 @@ fn split(args: &[String]) -> Result<Given<'_>, String> {
     Ok(given)
 }
 
-/// The value of an option as a number.
 pub(super) fn number(name: &str, value: Option<&str>, default: i32) -> Result<i32, Failure> {
     let Some(text) = value else { return Ok(default) };
     java::parse_integer(text).ok_or_else(|| {

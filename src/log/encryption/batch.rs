@@ -33,7 +33,6 @@ const TRAILER_BYTES: usize = 6;
 /// The number of bytes that encryption adds to a batch.
 pub const OVERHEAD: usize = RECORDS_AT - BatchHeader::SIZE + TRAILER_BYTES + TAG_BYTES;
 
-/// Whether the batch with this header is encrypted.
 pub const fn is_encrypted(header: &BatchHeader) -> bool {
     header.attributes & CODEC == CODEC
 }

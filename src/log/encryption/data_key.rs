@@ -23,7 +23,6 @@ impl fmt::Debug for DataKey {
     }
 }
 
-/// The cipher of a key.
 pub(super) fn cipher(key: &[u8; KEY_BYTES]) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("the key has the cipher's length"))
 }

@@ -70,7 +70,6 @@ pub trait KeyProvider: Send + Sync + fmt::Debug {
 pub struct MasterKeys(Option<Arc<dyn KeyProvider>>);
 
 impl MasterKeys {
-    /// The keys of a provider.
     pub fn new(provider: Arc<dyn KeyProvider>) -> Self {
         Self(Some(provider))
     }

@@ -301,7 +301,6 @@ impl LogManager {
         self.dirs.iter().position(|dir| dir.path() == path)
     }
 
-    /// The id of a log directory, if it has any.
     pub fn directory_id(&self, log_dir: usize) -> Option<Uuid> {
         self.dirs.get(log_dir)?.properties()?.directory_id
     }

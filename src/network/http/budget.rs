@@ -73,7 +73,6 @@ impl Budget {
         size * self.0.scale
     }
 
-    /// The share of a user.
     pub fn share(&self, user: &str) -> Share {
         Share { budget: self.clone(), user: user.into() }
     }

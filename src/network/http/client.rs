@@ -61,7 +61,6 @@ pub struct Message<'a> {
     pub path: &'a str,
     /// The request headers, as names and values.
     pub headers: &'a [(&'a str, &'a str)],
-    /// The body, if it has one.
     pub body: Option<Bytes>,
     /// The size limit of the response body, in bytes.
     pub answer_max: usize,

@@ -48,7 +48,6 @@ impl Principal {
         Ok(Self { parts, realm })
     }
 
-    /// The principal of a service on a host.
     pub(super) fn service(service: &str, host: &str, realm: &str) -> Self {
         Self { parts: vec![service.to_owned(), host.to_owned()], realm: realm.to_owned() }
     }

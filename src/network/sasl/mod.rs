@@ -61,7 +61,6 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// All mechanisms.
     pub const ALL: [Self; 5] =
         [Self::Plain, Self::ScramSha256, Self::ScramSha512, Self::OAuthBearer, Self::Gssapi];
 
@@ -117,7 +116,6 @@ pub const JAVA_ALLOWED_FILES: &str = "org.apache.kafka.sasl.oauthbearer.allowed.
 
 /// The parts of the cluster's metadata that authentication needs.
 pub trait Users {
-    /// The credential of a user.
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential>;
     /// The credential of an arbitrary user, the same on all brokers and stable over time. The fake responses for
     /// unknown users imitate it.

@@ -290,7 +290,6 @@ impl Listener {
 pub enum Acceptor {
     /// A socket of the system.
     Tcp(tokio::net::TcpListener),
-    /// A listener in memory.
     Memory(Arc<memory::Listener>),
 }
 

@@ -38,7 +38,6 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// A failure with this message.
     pub fn new(message: impl Into<String>) -> Self {
         Self::Terse(message.into())
     }

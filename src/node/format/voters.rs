@@ -11,7 +11,6 @@ use vltava_protocol::wire::stored::raft::{Endpoint, KRaftVersionFeature, Voter, 
 /// One of the first voters of a quorum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InitialVoter {
-    /// The voter's node id.
     pub id: NodeId,
     /// The id of the voter's metadata log directory.
     pub directory_id: Uuid,

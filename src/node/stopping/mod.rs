@@ -195,7 +195,6 @@ async fn caught_up_voters(parts: &NodeParts, controllers: &Pool) -> Option<BTree
     Some(recent.map(|voter| voter.replica_id).collect())
 }
 
-/// The partitions for which this node is in sync.
 fn in_sync_partitions(parts: &NodeParts, image: &Image) -> Vec<Partition> {
     let own_id = parts.config.node_id();
     let default_min_isr = parts.current.load().min_insync_replicas();

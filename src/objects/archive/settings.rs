@@ -321,7 +321,6 @@ fn read_place(keys: &mut Unread<'_>) -> Result<Place, String> {
     Err(keys.problem_with(key, &why))
 }
 
-/// Reads the settings of an S3 bucket.
 fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     let name = "storage.s3.bucket.name";
     let url_key = "storage.s3.endpoint.url";

@@ -97,7 +97,6 @@ impl Memory {
         self.content.lock().objects.keys().cloned().collect()
     }
 
-    /// The bytes of an object.
     pub fn object(&self, key: &str) -> Option<Bytes> {
         self.content.lock().objects.get(key).map(|(bytes, _)| bytes.clone())
     }

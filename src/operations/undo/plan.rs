@@ -146,7 +146,6 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The ACLs that the plan creates.
     pub fn acls(&self) -> &[Acl] {
         &self.acls
     }

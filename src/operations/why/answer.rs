@@ -133,7 +133,6 @@ impl Answer {
         text
     }
 
-    /// The answer as JSON.
     pub fn json(&self) -> Value {
         let causes = self.causes.iter().map(
             |cause| json!({"cause": cause.what, "evidence": cause.evidence, "next": cause.next}),

@@ -150,7 +150,6 @@ impl Manifest {
         }
     }
 
-    /// The topic with this name and id.
     pub(super) fn topic(&self, name: &str, id: &str) -> Option<&Topic> {
         self.topics.iter().find(|topic| topic.name == name && topic.id == id)
     }

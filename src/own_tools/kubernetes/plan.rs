@@ -151,7 +151,6 @@ impl Plan {
         })
     }
 
-    /// Whether an object has the labels of the release.
     pub(super) fn has_release_labels(&self, object: &Value) -> bool {
         self.labels.iter().all(|(key, value)| object["metadata"]["labels"][key] == *value)
     }

@@ -219,7 +219,6 @@ fn topic_json(Described { topic, mirror, partitions }: &Described) -> Value {
     })
 }
 
-/// A link with its topics, as JSON.
 pub(super) fn json(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -> Value {
     let topics: Vec<_> = topics.iter().copied().map(topic_json).collect();
     json!({"name": link.name, "settings": settings(link), "copier": sync_json(link_sync), "topics": topics})

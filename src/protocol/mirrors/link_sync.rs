@@ -21,7 +21,6 @@ pub enum Part {
     Settings,
     Acls,
     Quotas,
-    /// New topics.
     Topics,
     /// The fencing of the source after a failover. It is not part of a sync round.
     Fence,

@@ -208,7 +208,6 @@ impl ApiKey {
         i16::from(self.is_flexible(version) && self != Self::ApiVersions)
     }
 
-    /// Whether listeners of this kind serve the API.
     pub fn is_served_by(self, kind: ListenerKind) -> bool {
         self.has(match kind {
             ListenerKind::Broker => "broker",

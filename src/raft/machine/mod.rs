@@ -52,7 +52,6 @@ pub struct LeaderAndEpoch {
 /// The settings, which do not change while a node runs.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This replica.
     pub me: ReplicaKey,
     /// Where this node is reached as a controller, if it is one.
     pub endpoints: Vec<Endpoint>,
@@ -184,7 +183,6 @@ impl Machine {
         }
     }
 
-    /// This replica.
     pub(crate) const fn me(&self) -> ReplicaKey {
         self.settings.me
     }

@@ -65,7 +65,6 @@ impl Ballot {
 /// The leader that a node fetches from, as it knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KnownLeader {
-    /// The leader's node id.
     pub id: NodeId,
     /// The leader's high watermark, as told with the last fetch.
     pub high_watermark: Option<Offset>,
@@ -145,7 +144,6 @@ pub(crate) struct Candidate {
 /// A voter that fetches from a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Follower {
-    /// The leader's epoch.
     pub epoch: LeaderEpoch,
     pub leader: KnownLeader,
     /// The candidate that this node voted for in this epoch.
@@ -168,7 +166,6 @@ pub(crate) struct Resigned {
 pub(crate) struct Observer {
     /// The latest epoch heard of.
     pub epoch: LeaderEpoch,
-    /// The leader, if known.
     pub leader: Option<KnownLeader>,
     /// This node's vote in this epoch: a candidate may know that this node is a voter before the node does.
     pub voted: Option<ReplicaKey>,

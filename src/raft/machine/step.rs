@@ -57,7 +57,6 @@ pub enum ElectionRequest {
     /// A leader announces its epoch (BeginQuorumEpoch).
     BeginEpoch {
         leader_id: NodeId,
-        /// The leader's epoch.
         epoch: LeaderEpoch,
         /// The voter that the request is addressed to; an id of −1 matches any.
         voter: ReplicaKey,
@@ -249,7 +248,6 @@ pub enum Effect {
     AppendVoters {
         /// The epoch of the record.
         epoch: LeaderEpoch,
-        /// The first offset.
         first: Offset,
         /// The new level of `kraft.version`, which is written before the voters.
         version: Option<i16>,
@@ -290,7 +288,6 @@ pub enum Effect {
     Report {
         /// The leader to report to.
         to: NodeId,
-        /// The leader's epoch.
         epoch: LeaderEpoch,
         /// The request about this node's voter entry.
         report: Report,
@@ -335,7 +332,6 @@ pub enum Effect {
     FetchSnapshot {
         /// The leader to fetch from.
         from: NodeId,
-        /// The leader's epoch.
         epoch: LeaderEpoch,
         /// The id of the snapshot to fetch.
         snapshot: OffsetAndEpoch,

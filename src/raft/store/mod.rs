@@ -60,7 +60,6 @@ pub struct StoreSettings {
 /// The state read from the metadata log's files when they are opened.
 #[derive(Clone, Debug)]
 pub struct Opened {
-    /// The election state.
     pub state: ElectionState,
     /// The log's start, end and epochs.
     pub shape: Shape,
@@ -557,7 +556,6 @@ impl Store {
     }
 }
 
-/// The control records in a snapshot.
 pub(super) fn control_records(contents: snapshot::Contents) -> Vec<Control> {
     let version = Control::KraftVersion(contents.kraft_version);
     let voters = contents.voters.map(|record| Control::Voters(voters_from_record(record)));

@@ -16,7 +16,6 @@ const PREFIX: &str = ".difference.";
 /// A difference that this broker has found.
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// The partition.
     pub name: TopicPartition,
     pub difference: Difference,
 }

@@ -25,7 +25,6 @@ const WAITING_MAX: usize = 65_536;
 pub trait BatchItem: Sized + Send + 'static {
     /// The request that carries the items.
     type Request: Request;
-    /// The result of one item.
     type Result: Send + 'static;
 
     /// Whether the two items need separate requests, because one response cannot hold a result for each.
@@ -34,7 +33,6 @@ pub trait BatchItem: Sized + Send + 'static {
     /// The request for all `items`.
     fn request(items: &[&Self]) -> Self::Request;
 
-    /// The result of this item in the response.
     fn result(&self, response: &<Self::Request as Request>::Response) -> Self::Result;
 }
 

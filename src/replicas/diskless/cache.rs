@@ -62,7 +62,6 @@ impl Cache {
         self.cost
     }
 
-    /// An object, if it is cached.
     pub(super) fn peek(&self, object: ObjectId) -> Option<Bytes> {
         self.objects.get(&object).cloned()
     }

@@ -22,7 +22,6 @@ pub struct ReplicaSettings {
     /// The topic's configuration.
     pub config: Arc<LogConfig>,
     pub log: Arc<LogSettings>,
-    /// The limits for replication.
     pub replication: Limits,
     /// Whether the topic is mirrored from another cluster, so that it rejects all other writes.
     pub is_mirrored: bool,

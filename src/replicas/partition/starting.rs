@@ -209,7 +209,6 @@ fn open_log(undo: &Undo, replica: &Replica, now: Millis) -> Result<Log, Error> {
     Ok(log)
 }
 
-/// Opens or creates the log in the replica's directory.
 fn open_directory(undo: &Undo, replica: &Replica, now: Millis) -> Result<Log, Error> {
     let view = replica.shared_view().clone();
     let settings = replica.settings().log.clone();

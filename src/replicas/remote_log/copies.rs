@@ -39,7 +39,6 @@ impl RemoteSegments {
         self.segments.iter()
     }
 
-    /// The remote segment with this id.
     pub fn get(&self, id: Uuid) -> Option<&RemoteSegment> {
         self.segments.get(self.position(id)?)
     }

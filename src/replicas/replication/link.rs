@@ -57,7 +57,6 @@ pub(super) enum Step {
     Connected(Result<Arc<Connection>, ClientError>),
     /// The result of a fetch request.
     Answered(Result<FetchResponse, ClientError>),
-    /// A backoff has ended.
     BackoffEnded,
 }
 

@@ -85,7 +85,6 @@ pub(super) struct LeaderOffsets {
 }
 
 impl LeaderOffsets {
-    /// The offsets in a partition of a response.
     pub(super) fn from_response(data: &PartitionData) -> Self {
         let complete_from =
             data.unknown_tags.get(tag::COMPLETE_FROM).and_then(|bytes| bytes.try_into().ok());
@@ -121,7 +120,6 @@ pub(super) struct LeaderRange {
 /// A partition whose next records the leader has only in remote storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Moved {
-    /// The partition.
     pub id: TopicIdPartition,
     /// Its topic and its leader epoch.
     pub followed: Followed,
@@ -157,7 +155,6 @@ pub(super) enum Task {
         after: Position,
         /// The batches, perhaps with the first part of one more.
         records: Bytes,
-        /// The leader's offsets.
         leader: LeaderOffsets,
     },
     /// Cuts the log where it differs from the leader's (KIP-595).
@@ -193,7 +190,6 @@ impl Task {
 /// A task for the log of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Job {
-    /// The partition.
     pub id: TopicIdPartition,
     /// The leader epoch that the task is for. In any other, it must not change the log.
     pub leader_epoch: LeaderEpoch,

@@ -76,7 +76,6 @@ pub struct ListenerSpec {
     pub admission: watch::Receiver<Admission>,
 }
 
-/// The actor of one listener.
 pub struct ListenerActor {
     spec: ListenerSpec,
     shutdown: watch::Sender<bool>,

@@ -61,7 +61,6 @@ impl<A: Actor> Handle<A> {
         self.0.load().as_deref().cloned()
     }
 
-    /// Whether the actor is up.
     pub fn is_up(&self) -> bool {
         self.0.load().as_deref().is_some_and(Addr::connected)
     }

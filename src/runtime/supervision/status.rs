@@ -61,7 +61,6 @@ impl Status {
         self.children.iter().find(|child| child.name == name)
     }
 
-    /// The status as JSON.
     pub fn to_json(&self) -> Value {
         json!({
             "name": self.name,

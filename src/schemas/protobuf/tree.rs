@@ -56,7 +56,6 @@ pub(super) struct Message {
 }
 
 impl Message {
-    /// The fields of each oneof.
     pub(super) fn oneof_members(&self) -> Vec<Vec<&Field>> {
         let mut members = vec![Vec::new(); self.oneofs.len()];
         for field in &self.fields {

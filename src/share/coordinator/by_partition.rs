@@ -18,7 +18,6 @@ pub type Topics<T> = Vec<(TopicId, Vec<T>)>;
 pub trait ByPartition: Request + Send + Sync + 'static {
     /// The request's data for one partition.
     type Partition: Clone + Send + Sync + 'static;
-    /// The result of one partition.
     type Result: Clone + Send + Sync + 'static;
 
     /// The group and the partitions.
@@ -27,7 +26,6 @@ pub trait ByPartition: Request + Send + Sync + 'static {
     /// The request for some partitions of a group.
     fn from_parts(group_id: String, topics: Topics<Self::Partition>) -> Self;
 
-    /// The results in a response.
     fn results(response: &Self::Response) -> impl Iterator<Item = (TopicId, &Self::Result)>;
 
     /// The response with these results.

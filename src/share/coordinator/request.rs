@@ -50,7 +50,6 @@ pub enum ShareReply {
 /// Why a request fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// The error.
     pub code: ErrorCode,
     /// The reason, for the log of the leader that asked.
     pub reason: &'static str,

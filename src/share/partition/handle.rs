@@ -119,7 +119,6 @@ impl SharePartition {
         &self.group
     }
 
-    /// The partition.
     pub fn name(&self) -> &TopicPartition {
         &self.replica.name
     }

@@ -32,7 +32,6 @@ struct RegistryEntry {
 }
 
 impl RegistryEntry {
-    /// The share partition, if it is open.
     fn opened(&self) -> Option<&Arc<SharePartition>> {
         self.cell.get()?.as_ref().ok()
     }

@@ -30,9 +30,7 @@ pub struct AcquireLimits {
 /// A member's acknowledgement of a range of records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcknowledgementBatch {
-    /// The first offset.
     pub first: Offset,
-    /// The last offset.
     pub last: Offset,
     /// One type for all records, or one for each: gap 0, accept 1, release 2, reject 3, renew 4.
     pub types: Vec<i8>,

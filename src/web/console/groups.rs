@@ -24,7 +24,6 @@ pub(super) struct Named {
     pub(super) group: String,
 }
 
-/// The name of a topic in metadata.
 pub(super) fn topic_name(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_deref().unwrap_or_default()
 }

@@ -47,7 +47,6 @@ pub(super) struct Client {
     pub(super) topics: Vec<String>,
     pub(super) regex: Option<String>,
     pub(super) owned: BTreeSet<(TopicId, PartitionId)>,
-    /// The partitions assigned to this client.
     pub(super) assigned: BTreeSet<(TopicId, PartitionId)>,
     pub(super) interval_ms: Millis,
 }

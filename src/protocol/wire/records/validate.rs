@@ -164,7 +164,6 @@ impl From<Rejected> for ApiError {
 pub struct Validated {
     /// The batch's bytes. They share the request's memory if nothing had to change.
     pub bytes: Bytes,
-    /// The batch's header.
     pub header: BatchHeader,
     /// The append time for the response; −1 if records keep their own timestamps.
     pub log_append_time: Millis,

@@ -72,7 +72,6 @@ async fn purge(spec: CleanerSpec) {
     }
 }
 
-/// The partition in a directory's name.
 const fn named_partition(directory: &Discovered) -> Option<&TopicPartition> {
     match &directory.kind {
         Directory::Partition(partition)

@@ -55,7 +55,6 @@ pub(super) struct Session {
     partitions: Vec<Option<SessionPartition>>,
     /// The empty slots of `partitions`.
     free: Vec<Slot>,
-    /// The slot of each partition.
     slots: HashMap<(TopicRef, PartitionId), Slot>,
     /// The partitions that the next request will read, or that the current one is reading.
     due: Vec<Slot>,
