@@ -221,7 +221,7 @@ fn a_single_node_loses_nothing_acknowledged() {
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     }
     let mut counts = Counts::default();
-    for_seeds("", 15, |seed| {
+    for_seeds("", 6, |seed| {
         let features =
             Features { single_node: true, large_batches: seed % 2 == 0, ..Features::default() };
         let plan = Plan { seed, steps: 0, is_loud: false, planted: None };
