@@ -33,7 +33,8 @@ def select(folder: Path, *arguments: str) -> list[str]:
 
 
 ALL = select(TOP, "--all")
-GENERAL = [step for step in ALL if step not in ("optimised", "packages", "self-checks")]
+SPECIAL = ("debian", "kubernetes", "optimised", "packages", "self-checks", "takeover")
+GENERAL = [step for step in ALL if step not in SPECIAL]
 
 
 @pytest.fixture
@@ -57,7 +58,7 @@ def clone(tmp_path: Path) -> Path:
         ("src/transactions/state.rs", ["combinations", "kafka", "life", "switch", "takeover"]),
         ("docs/recover/undo.md", []),
         ("docs/run/production.md", ["debian"]),
-        ("config/helm/values.yaml", ["chart"]),
+        ("config/helm/values.yaml", ["chart", "kubernetes"]),
         ("src/packages/go/go.mod", ["packages"]),
         ("src/log/append.rs", GENERAL),
         ("Cargo.lock", GENERAL),
