@@ -12,6 +12,7 @@ use vltava_config::{Config, Sources, resolve_references};
 use vltava_network::dependency::remember_refusals;
 use vltava_node::joining::FirstStart;
 use vltava_protocol::error::Error;
+use vltava_runtime::system::system;
 
 /// The default filter of a server's log.
 pub(super) const LOG: &str = "info,sled=warn,actix=warn";
@@ -80,6 +81,7 @@ pub(super) fn serve_with_advice(
         tracing::warn!("requests are not traced: {error}");
     }
 
+    system().start_returning_free_memory();
     let outcome = vltava_node::run(config, first_start, Box::new(ready));
     #[cfg(feature = "otel")]
     vltava_observers::traces::stop();

@@ -151,6 +151,11 @@ impl System for Linux {
         memory_limits(installed_memory(), &|path| read_to_string(path).ok())
     }
 
+    #[cfg(target_env = "gnu")]
+    fn start_returning_free_memory(&self) {
+        super::free_memory::start_returning();
+    }
+
     /// Reads this process's use of memory, CPU, disk and file descriptors from `/proc/self`.
     fn usage(&self) -> Usage {
         // Indexes into the fields of `/proc/self/stat` that follow the name.

@@ -5,6 +5,8 @@
 //! variable `PORTABLE_SYSTEM_CALLS` is set.
 
 mod descriptors;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod free_memory;
 #[cfg(target_os = "linux")]
 mod linux;
 #[cfg(target_os = "linux")]
@@ -178,6 +180,9 @@ pub trait System: Sync {
     fn memory_limits(&self) -> Vec<u64> {
         Vec::new()
     }
+
+    /// From now on, returns the memory that the process has freed to the system, unless its allocator does that.
+    fn start_returning_free_memory(&self) {}
 
     /// The resources that this process uses.
     fn usage(&self) -> Usage {
