@@ -35,9 +35,9 @@ class Storm:
         self.is_over = threading.Event()
 
     def some(self, among: Sequence[str]) -> list[str]:
-        """A random part of the names. A storm with fewer kinds repeats each, and so goes deeper."""
+        """A random part of the names. A small one goes deeper: each kind is repeated, and less disturbed."""
         names = [name for name in among if name in self.names]
-        return self.dice.sample(names, min(len(names), max(3, int(len(names) * self.dice.uniform(0.3, 1)))))
+        return self.dice.sample(names, min(len(names), max(3, round(len(names) ** self.dice.uniform(0.4, 1)))))
 
     def repeat(self, step: Callable[[Random], object], dice: Random, pause_seconds: float) -> None:
         try:
@@ -102,7 +102,7 @@ class Storm:
                 switch_there_and_back(Operator(self.world, self.dice))
             return
         # Without faults, the operators' commands can be held to more.
-        fault_names = self.some(list(FAULTS)) if is_first or self.dice.random() < 0.75 else []
+        fault_names = self.some(list(FAULTS)) if is_first or self.dice.random() < 0.6 else []
         with self.raging(act_names, fault_names, has_watchers=True):
             self.is_over.wait(seconds)
 

@@ -8,6 +8,7 @@ from functools import partial
 from drills.life.desk import NotNow
 from drills.life.operators import Operator, Outcome, act
 from drills.life.plan import TopicPlan
+from drills.life.rules import Finding, Rule
 
 
 def some_offset(operator: Operator, topic: TopicPlan) -> int:
@@ -65,8 +66,11 @@ def reset_share_group(operator: Operator) -> None:
     offset, group = some_offset(operator, topic), f"{topic.name}-queue"
 
     def read() -> int:
-        text = site.must("share-groups", "--describe", "--group", group)
-        found = re.search(rf"{topic.name}\s+0\s+(\d+)", text)
+        said = site.tool("share-groups", "--describe", "--group", group)
+        # The first reset creates the group, and may have been interrupted.
+        if not said.is_done and "GroupIdNotFound" not in said.text:
+            raise Finding(Rule.REFUSED, "vltava share-groups", said.text)
+        found = re.search(rf"{topic.name}\s+0\s+(\d+)", said.text)
         return int(found[1]) if found else -1
 
     words = ["--reset-offsets", "--execute", "--group", group, "--topic", f"{topic.name}:0", "--to-offset", offset]
