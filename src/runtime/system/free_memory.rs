@@ -1,12 +1,12 @@
-//! Returns free memory to the system, which the allocator of glibc does not do by itself.
+//! Returns free memory to the system.
 //!
-//! It has up to eight arenas for each core, and each keeps the most that it has ever held. The threads of the blocking
-//! pool come and go, and take other arenas each time, so a node would grow for hours without a leak.
+//! The allocator of glibc has up to eight heaps (arenas) for each core, and by itself returns only the free end of
+//! each. Threads come and go, and fill one heap after another, so a node would keep growing without any leak.
 
 use std::thread;
 use std::time::Duration;
 
-/// A busy node soon needs the pages again, and then the kernel must clear them. At this interval that costs little.
+/// Not shorter, because a busy node soon needs the pages again, and the kernel must then clear them.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) fn start_returning() {
