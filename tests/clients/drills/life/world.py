@@ -34,7 +34,9 @@ class World:
         self.keys, self.backups = directory / "keys", directory / "backups"
         # We promise to survive only one fault at a time.
         self.harm = Activity(is_exclusive=True)
+        #: Work that may move the replicas of any topic, and work that moves those of one.
         self.moves = Activity(is_exclusive=False)
+        self.moves_of: defaultdict[str, Activity] = defaultdict(lambda: Activity(is_exclusive=False))
         #: The longest that a fault lasts, unless it waits for something.
         self.fault_seconds = 14.0
         #: The rare events in each topic's past, such as `restored` or `mirrored`.

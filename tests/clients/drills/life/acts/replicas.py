@@ -21,17 +21,25 @@ def look_up(world: World, partition: Partition) -> Partition:
     return found[0]
 
 
+def any_partition(operator: Operator, topic: str | None = None) -> Partition:
+    if not (partitions := operator.world.main.view.partitions(topic)):
+        raise NotNow
+    return operator.dice.choice(partitions)
+
+
 @act("reassign-partitions", is_ordinary=True)
 def reassign(operator: Operator) -> None:
     """Moves a partition, perhaps to more or fewer replicas, and then verifies or cancels that."""
     world, dice = operator.world, operator.dice
-    topic = operator.topic().name if dice.random() < 0.8 else None
-    moves_before, harm_before = world.moves.ended, world.harm.ended
-    with world.moves():
-        if not (partitions := world.main.view.partitions(topic)):
-            raise NotNow
-        before = dice.choice(partitions)
-        target = dice.sample([broker.id for broker in world.main.brokers], dice.choice([1, 2, 3, 3, 3]) if topic else 3)
+    if dice.random() < 0.8:
+        topic, factor = operator.topic().name, dice.choice([1, 2, 3, 3, 3])
+    else:
+        topic, factor = any_partition(operator).topic, 3
+    own = world.moves_of[topic]
+    own_before, moves_before, harm_before = own.ended, world.moves.ended, world.harm.ended
+    with own():
+        before = any_partition(operator, topic)
+        target = dice.sample([broker.id for broker in world.main.brokers], factor)
         log_dirs = [str(dice.choice(["any", *world.main.log_dirs(world.main.servers[it])])) for it in target]
         entry = {"topic": before.topic, "partition": before.id, "replicas": target}
         file = world.file_of_partitions(entry | ({"log_dirs": log_dirs} if dice.random() < 0.3 else {}))
@@ -44,7 +52,7 @@ def reassign(operator: Operator) -> None:
 
         def check() -> None:
             now = look_up(world, before)
-            if world.moves.begun > moves_before + 1 or world.harm.begun > harm_before:
+            if own.begun > own_before + 1 or world.moves.begun > moves_before or world.harm.begun > harm_before:
                 return
             story = f"{before} was moved to {target}, and is now {now}: {said.text}"
             if ending == "--cancel" and set(now.replicas) not in (set(before.replicas), set(target)):
@@ -74,7 +82,7 @@ def raise_factor(operator: Operator) -> None:
     short = {it.topic for it in operator.world.main.view.partitions() if len(it.replicas) < 3}
     topic = operator.topic(lambda it: it.name in short)
     words = ["--topic", topic.name, "--replication-factor", 3, "--throttle", operator.dice.choice(THROTTLES)]
-    with operator.world.moves():
+    with operator.world.moves_of[topic.name]():
         operator.world.main.tool("rebalance", "--execute", *words, seconds=operator.dice.uniform(1, 8))
 
 
