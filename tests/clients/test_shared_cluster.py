@@ -119,9 +119,7 @@ def test_a_topic_is_not_called_unused_while_a_broker_is_down(site: Site) -> None
 
 
 def test_a_crowd_gets_an_answer_to_the_large_requests_of_every_api(tmp_path: Path) -> None:
-    assert crowd.drill(tmp_path, scale=0.01, seconds=1, few=2).waits_ms.keys() == {
-        "each at once",
-        "few",
-        "many",
-        "slowly",
-    }
+    # A debug build on a busy machine can miss the default timeouts. The drill holds an optimised one to them.
+    patient = crowd.SETTINGS | {"controller.quorum.fetch.timeout.ms": 30_000, "broker.session.timeout.ms": 60_000}
+    watch = crowd.drill(tmp_path, scale=0.01, seconds=1, few=2, settings=patient)
+    assert watch.waits_ms.keys() == {"each at once", "few", "many", "slowly"}

@@ -9,7 +9,7 @@ import struct
 import tempfile
 import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from multiprocessing.connection import Connection as Pipe
 from pathlib import Path
@@ -230,8 +230,8 @@ def memory_limit() -> Iterator[None]:
     resource.setrlimit(resource.RLIMIT_DATA, before)
 
 
-def drill(folder: Path, scale: float, seconds: float, few: int = 5) -> Watch:
-    nodes = Nodes(folder, combined(3), SETTINGS)
+def drill(folder: Path, scale: float, seconds: float, few: int = 5, settings: Mapping[str, Any] = SETTINGS) -> Watch:
+    nodes = Nodes(folder, combined(3), settings)
     metrics = nodes.open_http("metrics.prometheus.listener")
     users = dict(zip(nodes.ports, free_ports(3)))
     for id_, port in users.items():
@@ -256,7 +256,8 @@ def drill(folder: Path, scale: float, seconds: float, few: int = 5) -> Watch:
         with watch.phase("slowly"):
             asyncio.run(slowly(loud, seconds / 3))
         assert all(server.is_running() for server in nodes.brokers), "a node has ended"
-        assert watch.epochs() == epochs, "a leadership has changed"
+        now = watch.epochs()
+        assert now == epochs, f"the epochs of the quorum and of a partition have changed from {epochs} to {now}"
         return watch
 
 
