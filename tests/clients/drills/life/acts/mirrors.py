@@ -92,7 +92,12 @@ def switch_to(operator: Operator, site: Site, source: Site) -> None:
         if not (said := site.tool(*command, seconds=Patience.calm())).is_done:
             raise Finding(Rule.REFUSED, "vltava cluster-mirrors --switch", said.text)
 
-    patiently(attempt, 2 * Patience.calm())
+    try:
+        patiently(attempt)
+    except Finding:
+        # Each attempt may have met a fault, which is a cause for a refusal.
+        with operator.world.harm.turn:
+            patiently(attempt, 2 * Patience.calm())
 
 
 def switch_there_and_back(operator: Operator) -> None:
