@@ -16,6 +16,7 @@ from drills.life import plan, plants
 from drills.life.checks import calm, ending
 from drills.life.patience import Patience
 from drills.life.storms import NAMES, Storm
+from drills.life.watchers import await_writes
 from drills.life.world import World
 from support.apache_kafka import class_path
 from support.node import binary
@@ -43,6 +44,8 @@ def parse() -> argparse.Namespace:
 
 def live(world: World, options: argparse.Namespace) -> None:
     names = [name for name in options.only if name not in options.without]
+    # A client that is still starting would miss the first storm, and seem to be held up by its faults.
+    await_writes(world, world.plan.topics, 2 * Patience.calm(), "at the start", lambda _: False)
     dice, began, seconds = Random(options.seed), time.monotonic(), 60 * options.minutes
     storm_seconds = min(STORM_SECONDS, seconds)
     world.fault_seconds *= storm_seconds / STORM_SECONDS
