@@ -12,6 +12,7 @@ use super::replica::Replica;
 use super::sole_copy::UntilSynced;
 use super::table::PartitionTable;
 use vltava_log::Log;
+use vltava_log::epochs::EpochEntry;
 use vltava_log::waiters::Watch;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::error::ErrorCode;
@@ -147,9 +148,15 @@ impl Replica {
     pub fn knows_committed(&self) -> bool {
         let view = self.shared_view();
         let epoch = self.leader_epoch();
-        if self.settings().is_mirrored && !self.is_alone() {
+        if self.settings().is_mirrored {
             // A mirror leader's epoch has no records, so in the log it seems to begin at the current end.
-            let start = self.machine.lock().epoch_start(epoch);
+            let start = if self.is_alone() {
+                let noted = self.sole_mirror_epoch.lock().filter(|noted| noted.epoch == epoch);
+                // The log may have been truncated since.
+                noted.map(|noted| noted.start_offset.min(view.log_end_offset()))
+            } else {
+                self.machine.lock().epoch_start(epoch)
+            };
             return start.unwrap_or_else(|| view.log_end_offset()) <= view.high_watermark();
         }
         let current = view.latest_epoch().filter(|latest| latest.epoch == epoch);
@@ -188,6 +195,12 @@ impl Replica {
     ) -> Option<Committed> {
         let readable_if_sole = if_sole.map_or(written, |limits| limits.readable_end.min(written));
         if self.is_alone() {
+            if self.settings().is_mirrored {
+                let mut noted = self.sole_mirror_epoch.lock();
+                if noted.is_none_or(|noted| noted.epoch != epoch) {
+                    *noted = Some(EpochEntry { epoch, start_offset: log.log_end_offset() });
+                }
+            }
             // A limit takes back nothing that consumers may have read.
             let high_watermark = readable_if_sole.max(log.view().high_watermark().min(written));
             return Some(Committed { high_watermark, has_enough: true, until_synced: if_sole });

@@ -28,6 +28,7 @@ use super::machine::Machine;
 use super::settings::ReplicaSettings;
 use super::standing::ReplicaRedundancy;
 use super::status::{Cause, Status};
+use vltava_log::epochs::EpochEntry;
 use vltava_log::view::{FetchData, PartitionView, ReadRange};
 use vltava_log::waiters::Waiters;
 use vltava_log::{Log, Owner};
@@ -70,6 +71,8 @@ pub struct Replica {
     pub(super) machine: Mutex<Machine>,
     /// Whether the partition has no other replica.
     pub(super) is_alone: AtomicBool,
+    /// Where this leader's epoch began, in a mirror without other replicas. Neither its log nor `machine` has that.
+    pub(super) sole_mirror_epoch: Mutex<Option<EpochEntry>>,
     /// Whether a message to advance the high watermark is pending for the actor. Shared with that message.
     pub(super) commit_due: Arc<AtomicBool>,
     /// The offset of the metadata's `ordered_start`, or 0. It spares each commit the lock of `history`.
@@ -128,6 +131,7 @@ impl Replica {
 
             machine: Mutex::default(),
             is_alone: AtomicBool::new(true),
+            sole_mirror_epoch: Mutex::new(None),
             commit_due: Arc::default(),
             ordered_offset: AtomicI64::new(0),
             is_published: AtomicBool::new(false),

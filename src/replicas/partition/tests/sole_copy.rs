@@ -105,20 +105,54 @@ fn an_append_whose_follower_leaves_waits_for_a_sync_instead() {
     });
 }
 
+fn mirror_with_defaults() -> Arc<Replica> {
+    let replica = replica_with_defaults();
+    let settings = ReplicaSettings::clone(&replica.settings());
+    replica.set_settings(ReplicaSettings { is_mirrored: true, ..settings });
+    replica
+}
+
+/// Appends a record that the source has written in its epoch 0.
+async fn copy_record(replica: &Replica) {
+    let copied = replica.with_log(|log| {
+        let mut batch =
+            BatchBuilder::new().base_offset(log.log_end_offset()).partition_leader_epoch(0);
+        batch.append(0, None, Some(b"value"));
+        log.append_as_follower(&batch.build(), 0, NOW).is_ok()
+    });
+    assert_eq!(copied.await, Ok(true));
+}
+
 #[test]
 fn a_mirrors_records_are_committed_after_their_sync() {
     System::new().block_on(async {
-        let replica = replica_with_defaults();
-        let settings = ReplicaSettings::clone(&replica.settings());
-        replica.set_settings(ReplicaSettings { is_mirrored: true, ..settings });
-        let (replica, _top) = running_on(MemoryFiles::new(), replica).await;
-        let copied = replica.with_log(|log| {
-            let mut batch = BatchBuilder::new().base_offset(0).partition_leader_epoch(0);
-            batch.append(0, None, Some(b"value"));
-            log.append_as_follower(&batch.build(), 0, NOW).is_ok()
-        });
-        assert_eq!(copied.await, Ok(true));
+        let (replica, _top) = running_on(MemoryFiles::new(), mirror_with_defaults()).await;
+        copy_record(&replica).await;
         until(|| replica.shared_view().high_watermark() == 1).await;
         assert_eq!(replica.shared_view().recovery_point(), 1);
+    });
+}
+
+#[test]
+fn a_mirror_knows_its_latest_offset_while_later_records_wait_for_their_sync() {
+    System::new().block_on(async {
+        let files = MemoryFiles::new();
+        let (replica, _top) = running_on(files.clone(), mirror_with_defaults()).await;
+        // The mirror's own epoch is above that of its source.
+        elect(&replica, 1, 1);
+        copy_record(&replica).await;
+        until(|| replica.shared_view().high_watermark() == 1).await;
+
+        files.fill_at_sync_under(Some(Path::new(DIR)));
+        copy_record(&replica).await;
+        assert_eq!(high_watermark(&replica).await, 1);
+        assert!(replica.knows_committed());
+
+        // A record from before the epoch must still be committed first.
+        elect(&replica, 1, 2);
+        assert_eq!(high_watermark(&replica).await, 1);
+        assert!(!replica.knows_committed());
+        files.fill_at_sync_under(None);
+        until(|| replica.knows_committed()).await;
     });
 }
