@@ -69,7 +69,7 @@ pub(super) enum Standing {
 pub(super) struct Machine {
     /// The id of the claim that was last read or written, and the time since when it is known.
     last: Option<(Uuid, Millis)>,
-    /// The time since when the claim does not name this process.
+    /// The time since when this process is registered, and the claim does not name it.
     unnamed_since: Option<Millis>,
 }
 
@@ -94,6 +94,10 @@ impl Machine {
             return (Standing::Owner, is_due);
         }
 
+        // The other brokers can name only a process that has registered, which may have to wait for the controllers.
+        if !facts.brokers.contains(&own) {
+            self.unnamed_since = None;
+        }
         let unnamed_since = *self.unnamed_since.get_or_insert(now);
         let patience_ms = claim.interval_ms.saturating_mul(QUIET_INTERVALS);
         let is_quiet = now - known_since >= patience_ms;

@@ -163,7 +163,6 @@ impl Ownership {
     fn facts(&self) -> Facts {
         let mut facts = (self.facts)();
         facts.interval_ms = facts.interval_ms.clamp(INTERVAL_MS[0], INTERVAL_MS[1]);
-        facts.brokers.insert(self.incarnation_id);
         facts
     }
 
@@ -261,7 +260,9 @@ impl Keeper<'_> {
         let is_recorded = self.record(present.into_iter().chain([next]).collect()).await;
         // With full disks the id stays, so that they still know it after a restart.
         let id = if is_recorded { next } else { present.unwrap_or(next) };
-        Claim { id, interval_ms: facts.interval_ms, brokers: facts.brokers.clone() }
+        let mut brokers = facts.brokers.clone();
+        brokers.insert(self.ownership.incarnation_id);
+        Claim { id, interval_ms: facts.interval_ms, brokers }
     }
 
     /// Adds `newest` to the ids on the disks. Returns whether that has succeeded.

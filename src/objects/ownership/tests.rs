@@ -76,6 +76,24 @@ async fn a_broker_with_a_new_disk_is_named_by_the_others_and_can_go_on_alone() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_broker_that_cannot_register_does_not_take_its_own_cluster_for_a_rival() {
+    let memory = Memory::new(Clock::System);
+    let cluster = Cluster::default();
+    let first = start(&memory, &cluster, &new_disk());
+    assert_eq!(first.ownership.confirm().await, Ok(()));
+
+    // The controllers are down.
+    let second = start(&memory, &cluster, &new_disk());
+    cluster.lock().brokers.remove(&second.ownership.incarnation_id);
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(second.ownership.conflict(), None);
+    assert!(second.ownership.is_contested() && !second.ownership.is_owner());
+
+    cluster.lock().brokers.insert(second.ownership.incarnation_id);
+    assert_eq!(second.ownership.confirm().await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn after_a_restart_of_all_a_broker_waits_for_the_one_that_knows_the_last_claim() {
     let memory = Memory::new(Clock::System);
     let cluster = Cluster::default();
