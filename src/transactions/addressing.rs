@@ -164,6 +164,10 @@ pub(super) fn apply_response(ending: &mut [Markers], response: &WriteTxnMarkersR
 }
 
 fn log_refusal(id: &str, topic: &str, partition: i32, code: ErrorCode) {
+    if code == ErrorCode::TransactionCoordinatorFenced {
+        tracing::info!(id, topic, partition, "a newer coordinator has taken over the transaction");
+        return;
+    }
     tracing::error!(
         id,
         topic,
