@@ -85,7 +85,7 @@ impl Notes {
     ) -> Option<(&'a T, &'a T)> {
         for (side, answer) in [("source", in_source), ("destination", in_destination)] {
             if let Err(why) = answer {
-                let next = "ask as a user who may describe them, or compare them by hand";
+                let next = "ask while all brokers answer, as a user who may describe them; or compare them by hand";
                 self.add(Unchecked, kind, format!("{kind} of the {side}"), why, next);
             }
         }

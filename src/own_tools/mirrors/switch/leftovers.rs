@@ -81,7 +81,7 @@ impl Comparison<'_> {
     /// lack the rights for it.
     fn note(&mut self, what: &str, outcome: Result<(), ClientError>) {
         if let Err(error) = outcome {
-            let next = "ask as a user who may describe them, or compare them by hand";
+            let next = "ask while all brokers answer, as a user who may describe them; or compare them by hand";
             self.findings.unchecked("leftovers", what, error, next);
         }
     }

@@ -95,7 +95,7 @@ pub(super) async fn make(
     let ignored_groups = parsed.values("ignore-group");
     if let Err(error) = judge_members(&mut findings, source, &order.topics, ignored_groups).await {
         let level = if parsed.has("allow-unchecked") { Level::Unchecked } else { Level::Obstacle };
-        let next = "ask as a user who may describe the groups, or see --allow-unchecked";
+        let next = "ask while all brokers answer, as a user who may describe the groups; or see --allow-unchecked";
         findings.add(level, "offsets", "the members of groups", error.to_string(), next);
     }
 
