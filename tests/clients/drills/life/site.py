@@ -14,7 +14,7 @@ from drills.life.patience import Patience, patiently
 from drills.life.plan import RACKS, Plan
 from drills.life.rules import Finding, Rule
 from drills.life.view import View
-from support.node import write_properties
+from support.node import SYNC, write_properties
 from support.nodes import Member, Nodes
 from support.s3_server import S3Server
 
@@ -55,6 +55,9 @@ class Site(Nodes):
         self.registries, self.consoles = self.open_http("schema.registry.listener"), self.open_http("console.listener")
         self.controllers = ",".join(voter.controller for voter in self.voters)
         for node in self.servers.values():
+            if not plan.syncs_each_record:
+                # Other tests never sync, but with the default the only copy of a record waits for its sync.
+                del node.settings[SYNC]
             node.settings["log.dirs"] = ",".join(map(str, self.log_dirs(node)))
             if plan.has_racks and node.is_broker:
                 node.settings["broker.rack"] = RACKS[node.id]
