@@ -107,8 +107,11 @@ fn an_old_copy_without_any_sign_of_its_age_deletes_only_the_objects_that_it_know
         site.open().await;
         site.write(1).await;
         rounds(3).await;
+        // A node that still runs would write both again.
+        site.kill().await;
         site.lose_report_and_claim();
-        site.restart_on(old, &SWEEPING).await;
+        site.files = old;
+        site.start(&SWEEPING).await;
         site.until_problem(Severity::Notice, "1 shared objects stay").await;
         site.delete_topic().await;
         rounds(10).await;
