@@ -371,8 +371,9 @@ fn dashboards_find_their_series() {
     let consume = ["--topic", "t", "--from-beginning", "--max-messages", "4", "--group", "g"];
     assert!(node.tool("console-consumer", &consume, "").contains("record"));
     let transactions = ["--topic", "t", "--num-records", "20", "--record-size", "10"];
+    // One transaction: the first batch of a second may have to be sent again, and is then received twice.
     let transactions =
-        [&transactions[..], &["--throughput", "100", "--transaction-duration-ms", "50"]];
+        [&transactions[..], &["--throughput", "100", "--transaction-duration-ms", "30000"]];
     assert!(node.tool("producer-perf-test", &transactions.concat(), "").contains("20 records"));
     let scrape = || {
         let mut stream = TcpStream::connect(&address).expect("a connection");
@@ -384,6 +385,9 @@ fn dashboards_find_their_series() {
     until("the group has committed", || {
         scrape()
             .contains("kafka_consumergroup_lag{consumergroup=\"g\",topic=\"t\",partition=\"0\"} ")
+    });
+    until("the marker is written", || {
+        scrape().contains("vltava_transaction_markers_written_total 1")
     });
     let text = scrape();
     let above_zero = |series: &str| {
