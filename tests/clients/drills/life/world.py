@@ -21,6 +21,8 @@ from drills.life.site import Site
 from support.nodes import Member, combined
 
 MAKE_CERTS = Path(__file__).parents[4] / "scripts/make-certs"
+#: The chore that switches the healer off again.
+HEALER = "the healer"
 
 
 class World:
@@ -125,7 +127,14 @@ class World:
                 self.hasten_moves()
                 raise
 
-        patiently(check)
+        try:
+            patiently(check)
+        except Finding:
+            if HEALER not in self.desk.chores:
+                raise
+            # The healer begins new moves as others end, so that some replica may always be catching up.
+            self.desk.finish(HEALER)
+            patiently(check)
 
     def backup_command(self) -> list[object]:
         return ["backup", "--to", self.backups, "--encryption-keys", self.keys]

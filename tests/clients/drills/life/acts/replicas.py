@@ -8,7 +8,7 @@ from drills.life.operators import Operator, act
 from drills.life.patience import Patience, patiently
 from drills.life.rules import Finding, Rule
 from drills.life.view import Partition
-from drills.life.world import World
+from drills.life.world import HEALER, World
 
 # In bytes a second. A life has so few records that only such throttles make a move last.
 THROTTLES = [500, 5000]
@@ -90,9 +90,9 @@ def raise_factor(operator: Operator) -> None:
 def let_healer_work(operator: Operator) -> None:
     world = operator.world
     command = ["configs", "--alter", "--entity-type", "brokers", "--entity-default"]
-    with world.desk.claim("the healer"):
+    with world.desk.claim(HEALER):
         healing = ExitStack()
         healing.enter_context(world.moves())
         healing.callback(world.main.insist, *command, "--delete-config", "healer.level")
-        world.desk.chores["the healer"] = healing.close
+        world.desk.chores[HEALER] = healing.close
         operator.give(*command, "--add-config", "healer.level=on")
