@@ -13,7 +13,9 @@ from pathlib import Path
 from random import Random
 
 from drills.life import plan, plants
+from drills.life.acts.topics import KEPT_MS, delete_old_records
 from drills.life.checks import calm, ending
+from drills.life.operators import Operator
 from drills.life.patience import Patience
 from drills.life.storms import NAMES, Storm
 from drills.life.watchers import await_writes
@@ -64,6 +66,8 @@ def live(world: World, options: argparse.Namespace) -> None:
         )
         if options.stop and world.journal.findings:
             return
+        if passed > KEPT_MS / 1000:
+            delete_old_records(Operator(world, dice))
         if world.main.program != binary() and passed > seconds / 3:
             next_storm().upgrade(binary())
         elif passed < seconds:

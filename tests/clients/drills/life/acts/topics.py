@@ -13,12 +13,14 @@ from confluent_kafka import KafkaException, Producer
 from drills.life.desk import NotNow
 from drills.life.ledger import KEYS
 from drills.life.operators import Operator, Outcome, act
-from drills.life.patience import Patience
+from drills.life.patience import Patience, patiently
 from drills.life.plan import KINDS, RACKS, TopicPlan
 from drills.life.records import value
 from drills.life.rules import Finding, Rule, refuse
 
 PARTITIONS_MAX = 8
+# Older records are deleted between two storms.
+KEPT_MS = 15 * 60_000
 SHORT_RETENTION_MS = 60_000
 # How exact the times of `vltava topic-usage` are.
 USAGE_SECONDS = 10
@@ -125,6 +127,16 @@ def delete_records(operator: Operator) -> None:
             raise NotNow
     partition, offset, _ = operator.dice.choice(promised[: 1 + len(promised) // 2])
     delete_before(operator, topic, {partition: -1 if operator.dice.random() < 0.1 else offset})
+
+
+def delete_old_records(operator: Operator) -> None:
+    """Keeps a long life from growing, so that a node whose memory grows has a leak. This is no act among others."""
+    for topic in filter(may_be_shortened, operator.world.plan.topics):
+        view = operator.world.main.view
+        starts = patiently(partial(view.starts, topic.name))
+        young = patiently(partial(view.first_younger, topic.name, KEPT_MS))
+        if offsets := {partition: it for partition, it in young.items() if it > starts.get(partition, it)}:
+            delete_before(operator, topic, offsets)
 
 
 @act("configs")
