@@ -19,7 +19,7 @@ from drills.life.records import value
 from drills.life.rules import Finding, Rule, refuse
 
 PARTITIONS_MAX = 8
-# Older records are deleted between two storms.
+# The age from which `delete_old_records` deletes a record.
 KEPT_MS = 15 * 60_000
 SHORT_RETENTION_MS = 60_000
 # How exact the times of `vltava topic-usage` are.
@@ -130,7 +130,7 @@ def delete_records(operator: Operator) -> None:
 
 
 def delete_old_records(operator: Operator) -> None:
-    """Keeps a long life from growing, so that a node whose memory grows has a leak. This is no act among others."""
+    """Runs between storms. Without it, segments pile up in a long life, and their memory would hide a leak."""
     for topic in filter(may_be_shortened, operator.world.plan.topics):
         view = operator.world.main.view
         starts = patiently(partial(view.starts, topic.name))
